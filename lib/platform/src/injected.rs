@@ -275,6 +275,10 @@ mistakes! {
     MoveIgnoresSplit = "move-ignores-split",
     /// A mount that knows no remote spans gets a map that has some.
     RemoteSpansUnasked = "remote-spans-unasked",
+    /// The time in one's own queue, or without a processor, counts against a peer in timeouts and in verdicts.
+    OwnQueueBlamesPeer = "own-queue-blames-peer",
+    /// A grant leaves out the disks of all other machines after one failed call to each.
+    GrantCrowdsOneMachine = "grant-crowds-one-machine",
 }
 
 /// The mistakes that are switched on.

@@ -24,6 +24,8 @@ pub mod fault;
 pub mod hardware;
 pub mod injected;
 mod join;
+pub mod lag;
+pub mod link_share;
 pub mod local_socket;
 mod mailbox;
 pub mod meter;
@@ -40,10 +42,11 @@ pub mod tasks;
 pub mod text_file;
 pub mod thread_priority;
 pub mod tls;
+pub mod traffic;
 pub mod worker;
 mod world;
 
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::future::Future;
 use std::path::Path;
 use std::rc::Rc;
@@ -60,6 +63,7 @@ use net::Net;
 use random::Random;
 use spans::CallSpans;
 use tasks::{TaskHandle, Tasks};
+use traffic::Traffic;
 use worker::{Worker, WorkerStatus};
 use world::Process;
 
@@ -75,6 +79,7 @@ struct PlatformParts {
     tasks: Tasks,
     /// The latency meters of the process. A reactor shares those of the reactor that started it.
     meters: OnceCell<Meters>,
+    is_lag_watched: Cell<bool>,
     call_spans: CallSpans,
     net: Net,
     blocking_pool: BlockingPool,
@@ -134,6 +139,22 @@ impl Platform {
     /// The latencies of this process.
     pub fn meters(&self) -> &Meters {
         self.inner.meters.get_or_init(Meters::default)
+    }
+
+    /// From now on this reactor counts in [`Meters::lag`]. Further calls do nothing.
+    pub fn watch_lag(&self) {
+        if !self.inner.is_lag_watched.replace(true) {
+            self.tasks().spawn(self.meters().lag.watch(self.clock().clone()));
+        }
+    }
+
+    /// The traffic of the link on which this machine has `local_addr`. `None` for the loopback device, or if it is not known.
+    pub async fn traffic(&self, local_addr: &str) -> Option<Traffic> {
+        if let Machine::Simulated(process) = &self.inner.machine {
+            return process.world.traffic(process.host);
+        }
+        let local_addr = local_addr.parse().ok()?;
+        self.lookup_pool().run(move || Traffic::of_address(local_addr)).await
     }
 
     /// The internal calls of traced requests.
@@ -233,6 +254,7 @@ impl Platform {
             random: Random::simulated(process.random.clone()),
             tasks: Tasks::simulated(process.clone(), stall),
             meters: OnceCell::new(),
+            is_lag_watched: Cell::new(false),
             call_spans: CallSpans::default(),
             net: Net::simulated(process.clone()),
             blocking_pool: BlockingPool::simulated(process.clone()),
@@ -267,6 +289,7 @@ pub fn run_with<F: Future>(options: RunOptions, make: impl FnOnce(Platform) -> F
         random: Random::real(),
         tasks: Tasks::real(),
         meters: OnceCell::new(),
+        is_lag_watched: Cell::new(false),
         call_spans: CallSpans::default(),
         net: Net::real(),
         blocking_pool: BlockingPool::real(blocking_pool::THREADS),

@@ -1,10 +1,12 @@
-//! Meters time operations and count those in flight. Nothing on a request path reads them.
+//! Meters time operations and count those in flight. No client's request depends on them.
 
 use std::time::Duration;
 
 use types::latency::Histogram;
 
 use crate::clock::{Clock, Instant};
+use crate::lag::LagMeter;
+use crate::link_share::LinkShare;
 use crate::shared::Shared;
 use crate::worker::Workers;
 
@@ -19,7 +21,16 @@ pub struct Meters {
     pub files: Meter,
     /// Raft proposals, until they are applied.
     pub proposals: Meter,
+    pub lag: LagMeter,
+    pub link_share: LinkShare,
     pub(crate) workers: Workers,
+}
+
+impl Meters {
+    /// Whether a request of S3, of a volume or of a file is in flight.
+    pub fn is_serving_clients(&self) -> bool {
+        [&self.s3, &self.volume_reads, &self.volume_writes, &self.files].iter().any(|meter| meter.in_flight() > 0)
+    }
 }
 
 /// One kind of operation since the process started.

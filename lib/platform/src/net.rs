@@ -24,6 +24,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener, UnixStream};
 use self::simulated::SimListener;
 use crate::Platform;
 use crate::local_socket::{self, LocalListener};
+use crate::traffic::Backlog;
 use crate::world::Process;
 use crate::world::network::SimStream;
 
@@ -275,6 +276,16 @@ impl Stream {
         let StreamKind::Tcp(stream) = &self.kind else { return false };
         let mut first = [0];
         stream.peek(&mut first).await.is_ok() && first[0] == TLS_HANDSHAKE
+    }
+
+    /// Below TLS it counts the bytes of the records. A stream inside one machine, other than TCP, has no backlog.
+    pub fn backlog(&self) -> Backlog {
+        match &self.kind {
+            StreamKind::Tcp(stream) => Backlog::of_socket(stream),
+            StreamKind::Tls(stream) => stream.get_ref().0.get_ref().backlog(),
+            StreamKind::Simulated(stream) => stream.backlog(),
+            StreamKind::Local(_) | StreamKind::Memory(_) => Backlog::default(),
+        }
     }
 
     /// Address of the other end.

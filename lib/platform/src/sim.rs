@@ -24,12 +24,16 @@ use crate::Platform;
 use crate::clock::Instant;
 use crate::fault::DiskFault;
 use crate::join::{Join, joined};
+use crate::traffic::Traffic;
 pub use crate::world::device::DiskImage;
 use crate::world::executor::PollOutcome;
 use crate::world::hard_disk::Arm;
 pub use crate::world::hard_disk::HardDisk;
-use crate::world::network::{NetworkSegment, nanoseconds};
+pub use crate::world::links::Link;
+use crate::world::links::NetworkSegment;
+use crate::world::network::nanoseconds;
 pub use crate::world::options::SimOptions;
+pub use crate::world::processor::ProcessorQuota;
 use crate::world::{DRIVER, Process, World};
 
 /// Polls without any timer firing after which a run is taken for an endless loop.
@@ -229,19 +233,50 @@ impl Simulation {
         let a = self.world.host(a);
         let b = self.world.host(b);
         self.event("has a slow link to", a, u64::from(b));
-        self.world.network.limit(NetworkSegment::Between { from: a, to: b }, bytes_per_s);
-        self.world.network.limit(NetworkSegment::Between { from: b, to: a }, bytes_per_s);
+        self.world.network.links.borrow_mut().limit(NetworkSegment::Between { from: a, to: b }, bytes_per_s);
+        self.world.network.links.borrow_mut().limit(NetworkSegment::Between { from: b, to: a }, bytes_per_s);
     }
 
     /// Gives all connections of `name` together a rate in each direction, until [`Simulation::lift_limits`].
     pub fn limit_machine(&self, name: &str, bytes_per_s: u64) {
         let host = self.world.host(name);
         self.event("has a slow network", host, bytes_per_s);
-        self.world.network.limit(NetworkSegment::OutOf(host), bytes_per_s);
-        self.world.network.limit(NetworkSegment::Into(host), bytes_per_s);
+        self.world.network.links.borrow_mut().limit(NetworkSegment::OutOf(host), bytes_per_s);
+        self.world.network.links.borrow_mut().limit(NetworkSegment::Into(host), bytes_per_s);
     }
 
-    /// Ends the rates of all links and machines.
+    /// Puts `name` on the machine of `other`, so that they share its link. Call it before either has a link or a connection.
+    pub fn place_beside(&self, name: &str, other: &str) {
+        self.world.network.links.borrow_mut().place(self.world.host(name), self.world.host(other));
+    }
+
+    /// Gives the machine of `name` a link, which it keeps over crashes and [`Simulation::lift_limits`].
+    pub fn set_link(&self, name: &str, link: Link) {
+        self.world.network.links.borrow_mut().set_link(self.world.host(name), link);
+    }
+
+    /// The link of the machine of `name` carries nothing for `duration`. Unlike a partition, this breaks no connection.
+    pub fn stall_link(&self, name: &str, duration: Duration) {
+        let host = self.world.host(name);
+        self.event("has a stalled link", host, nanoseconds(duration));
+        self.world.network.stall(host, self.world.now(), self.world.now() + nanoseconds(duration));
+    }
+
+    /// The bytes that the machine of `name` has exchanged with others so far.
+    pub fn traffic(&self, name: &str) -> Traffic {
+        self.world.network.traffic(self.world.host(name), self.world.now())
+    }
+
+    /// Holds all processes of `name` to a quota, until [`Simulation::lift_processor_quotas`].
+    pub fn set_processor_quota(&self, name: &str, quota: ProcessorQuota) {
+        self.world.set_processor_quota(self.world.host(name), quota);
+    }
+
+    pub fn lift_processor_quotas(&self) {
+        self.world.lift_processor_quotas();
+    }
+
+    /// Ends the rates that [`Simulation::limit_link`] and [`Simulation::limit_machine`] have set.
     pub fn lift_limits(&self) {
         self.world.network.lift_limits(&self.world);
     }

@@ -5,11 +5,15 @@ use std::io::{self, IoSlice};
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
+use bytes::Buf;
 use tokio::io::ReadBuf;
 
 use crate::net::{NetError, Stream, StreamKind};
-use crate::world::network::{Accepting, SimStream, Unit, WINDOW, between, delay};
-use crate::world::{HostId, Process};
+use crate::traffic::Backlog;
+use crate::world::Process;
+use crate::world::arrivals::Unit;
+use crate::world::host_id::HostId;
+use crate::world::network::{Accepting, SimStream, WINDOW, between, packet_delay};
 
 /// How long a connect waits in a partition, nanoseconds: at least and at most.
 const CONNECT_TIMEOUT_NS: (u64, u64) = (1_000_000_000, 3_000_000_000);
@@ -44,17 +48,17 @@ pub(crate) async fn connect(process: &Rc<Process>, addr: &str) -> Result<SimStre
     let Some(host) = world.known_host(name) else {
         return Err(failed(io::ErrorKind::NotFound, "no process of that name"));
     };
-    process.sleep_ns(delay(world, process.host, host, 0)).await;
+    process.sleep_ns(packet_delay(world, process.host, host)).await;
     if is_cut(process, host) {
         process.sleep_ns(between(world, CONNECT_TIMEOUT_NS)).await;
         return Err(failed(io::ErrorKind::TimedOut, "no answer"));
     }
     let Some(accepting) = world.network.listener(host, port) else {
-        process.sleep_ns(delay(world, host, process.host, 0)).await;
+        process.sleep_ns(packet_delay(world, host, process.host)).await;
         return Err(failed(io::ErrorKind::ConnectionRefused, "nobody listens"));
     };
     let stream = offer(process, &accepting, port, addr);
-    process.sleep_ns(delay(world, host, process.host, 0)).await;
+    process.sleep_ns(packet_delay(world, host, process.host)).await;
     Ok(stream)
 }
 
@@ -122,6 +126,16 @@ impl SimStream {
         Stream { kind: StreamKind::Simulated(self), peer, local }
     }
 
+    pub(crate) fn backlog(&self) -> Backlog {
+        let now = self.process.world.now();
+        let pipes = &mut self.connection.borrow_mut().pipes;
+        let out = &mut pipes[self.side];
+        let undelivered_bytes = out.dropped_bytes + out.sent_bytes - out.arrived_bytes(now);
+        let into = &mut pipes[1 - self.side];
+        let read_bytes = into.sent_bytes - into.unread as u64;
+        Backlog { undelivered_bytes, unread_bytes: into.arrived_bytes(now) - read_bytes }
+    }
+
     pub(crate) fn poll_read(&mut self, cx: &mut Context<'_>, out: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         if !self.process.is_alive() {
             return Poll::Pending;
@@ -132,17 +146,18 @@ impl SimStream {
         let connection = &mut *connection;
         let reset_at = connection.reset_at[self.side];
         let pipe = &mut connection.pipes[1 - self.side];
+        pipe.arrived_bytes(now);
         let mut got = false;
         while out.remaining() > 0
             && let Some(unit) = pipe.units.front_mut().filter(|unit| unit.arrives_at() <= now)
         {
-            let rest = &unit.bytes[unit.read..];
-            let count = rest.len().min(out.remaining());
-            out.put_slice(&rest[..count]);
-            unit.read += count;
+            let count = unit.bytes.len().min(out.remaining());
+            out.put_slice(&unit.bytes[..count]);
+            unit.bytes.advance(count);
             pipe.unread -= count;
+            world.charge_bytes(self.process.host, count);
             got |= count > 0;
-            if unit.read == unit.bytes.len() {
+            if unit.bytes.is_empty() {
                 pipe.units.pop_front();
             }
         }
@@ -196,6 +211,7 @@ impl SimStream {
             bytes.extend_from_slice(part);
         }
         if len > 0 {
+            world.charge_bytes(self.process.host, len);
             connection.send(world, self.side, bytes);
         }
         Poll::Ready(Ok(len))

@@ -2,6 +2,7 @@
 //! message is not held up until a long one on another connection has passed.
 //!
 //! This is generalized processor sharing (Parekh and Gallager). Each new unit postpones those that are under way.
+//! A line may also have a queue of packets, which all connections share. While the line is full, that delays every message.
 
 use std::cell::Cell;
 use std::rc::{Rc, Weak};
@@ -11,7 +12,8 @@ pub(crate) type Passage = Rc<Cell<u64>>;
 
 pub(crate) struct Bottleneck {
     bytes_per_s: u64,
-    /// The time to which `transfers` refers.
+    queue_ns: u64,
+    /// The time to which `transfers` refers. It lies ahead while the line stalls.
     updated: u64,
     /// Sorted by `left_ns`, which is the order in which they end.
     transfers: Vec<Transfer>,
@@ -28,8 +30,12 @@ struct Transfer {
 
 impl Bottleneck {
     pub(crate) fn new(bytes_per_s: u64) -> Bottleneck {
+        Bottleneck::with_queue(bytes_per_s, 0)
+    }
+
+    pub(crate) fn with_queue(bytes_per_s: u64, queue_ns: u64) -> Bottleneck {
         assert!(bytes_per_s > 0, "a line without a rate is a partition");
-        Bottleneck { bytes_per_s, updated: 0, transfers: Vec::new() }
+        Bottleneck { bytes_per_s, queue_ns, updated: 0, transfers: Vec::new() }
     }
 
     /// Queues `len` bytes behind the others of their connection.
@@ -47,11 +53,35 @@ impl Bottleneck {
         passage
     }
 
+    /// How long a packet that is sent now waits before the line.
+    pub(crate) fn queue_delay(&mut self, now: u64) -> u64 {
+        self.advance_to(now);
+        let backlog_ns: u64 = self.transfers.iter().filter(|transfer| transfer.is_last).map(|last| last.left_ns).sum();
+        self.updated - now + backlog_ns.min(self.queue_ns)
+    }
+
+    /// The line carries nothing before `until`, and loses nothing.
+    pub(crate) fn stall(&mut self, now: u64, until: u64) {
+        self.advance_to(now);
+        self.updated = self.updated.max(until);
+        self.plan();
+    }
+
+    /// Lets all units pass at once, before the line is removed.
+    pub(crate) fn release(&self, now: u64) {
+        for passage in self.transfers.iter().filter_map(|transfer| transfer.passage.upgrade()) {
+            passage.update(|at| at.min(now));
+        }
+    }
+
     fn connection_count(&self) -> u64 {
         self.transfers.iter().filter(|transfer| transfer.is_last).count() as u64
     }
 
     fn advance_to(&mut self, now: u64) {
+        if now < self.updated {
+            return;
+        }
         let mut elapsed_ns = now - std::mem::replace(&mut self.updated, now);
         let mut sharing = self.connection_count();
         let mut served_ns = 0;
@@ -101,6 +131,21 @@ mod tests {
         let mut line = Bottleneck::new(BYTE_PER_NS);
         let passages = [line.enqueue(0, 1, 1000), line.enqueue(100, 2, 10), line.enqueue(510, 3, 500)];
         assert_eq!(passages.map(|passage| passage.get()), [1510, 120, 1510]);
+    }
+
+    #[test]
+    fn packet_waits_for_the_backlog_but_no_longer_than_the_queue() {
+        let mut line = Bottleneck::with_queue(BYTE_PER_NS, 300);
+        let _passages = [line.enqueue(0, 1, 500), line.enqueue(0, 2, 500)];
+        assert_eq!([0, 800, 1000].map(|now| line.queue_delay(now)), [300, 200, 0]);
+    }
+
+    #[test]
+    fn stall_postpones_old_and_new_units() {
+        let mut line = Bottleneck::new(BYTE_PER_NS);
+        let old = line.enqueue(0, 1, 100);
+        line.stall(40, 1000);
+        assert_eq!([old.get(), line.enqueue(500, 1, 10).get(), line.queue_delay(500)], [1060, 1070, 500]);
     }
 
     #[test]

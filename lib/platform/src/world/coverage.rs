@@ -11,7 +11,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-use super::HostId;
+use super::host_id::HostId;
 
 #[derive(Default)]
 pub(crate) struct Coverage {

@@ -134,6 +134,13 @@ impl Executor {
             if world.park_if_paused(&task.process, key) {
                 continue;
             }
+            if let Err(until) = world.admit_poll(task.process.host) {
+                world.note_coverage(task.process.host, "task waits for a processor");
+                // The task still counts as queued, so it needs another waker, and further wakes add no timer.
+                let unqueued = TaskWake { key, queued: AtomicBool::new(false), list: self.woken.clone() };
+                world.timers.borrow_mut().register(until, Waker::from(Arc::new(unqueued)));
+                continue;
+            }
             task.wake.queued.store(false, Ordering::Relaxed);
             if let Some(future) = task.future.take() {
                 return Some((key, future, task.waker.clone(), task.process.clone()));

@@ -3,13 +3,17 @@
 //! A host has a name, disks and partitions; a process is one incarnation of it and owns tasks, streams and
 //! locks. Invariant: a dead process is never polled again and what it still holds does nothing.
 
+pub(crate) mod arrivals;
 pub(crate) mod bottleneck;
 pub(crate) mod coverage;
 pub(crate) mod device;
 pub(crate) mod executor;
 pub(crate) mod hard_disk;
+pub(crate) mod host_id;
+pub(crate) mod links;
 pub(crate) mod network;
 pub(crate) mod options;
+pub(crate) mod processor;
 pub(crate) mod sickness;
 pub(crate) mod stalls;
 pub(crate) mod timers;
@@ -25,15 +29,15 @@ use std::task::{Context, Poll};
 use self::coverage::Coverage;
 use self::device::Device;
 use self::executor::{Executor, TaskKey};
+use self::host_id::HostId;
 use self::network::Network;
 use self::options::SimOptions;
+use self::processor::{Processor, ProcessorQuota};
 use self::timers::{TimerKey, Timers};
 use self::trace::{Trace, digest};
 use crate::injected::InjectedBugs;
 use crate::random::{Generator, mix};
-
-/// Index of a host in the order in which names were first used.
-pub(crate) type HostId = u32;
+use crate::traffic::Traffic;
 
 /// The host of the driver: never crashes, sees no faults.
 pub(crate) const DRIVER: HostId = 0;
@@ -69,6 +73,8 @@ struct Host {
     paused: bool,
     /// Ready tasks of a paused process.
     parked: Vec<TaskKey>,
+    /// `None` if it has all the processor time that it wants.
+    processor: Option<Processor>,
     wall_clock_offset_ms: i64,
     disks: BTreeMap<PathBuf, Rc<Device>>,
 }
@@ -135,6 +141,7 @@ impl World {
             incarnations: 0,
             paused: false,
             parked: Vec::new(),
+            processor: None,
             wall_clock_offset_ms: 0,
             disks: BTreeMap::new(),
         });
@@ -221,6 +228,32 @@ impl World {
             entry.parked.push(key);
         }
         entry.paused
+    }
+
+    pub(crate) fn set_processor_quota(&self, host: HostId, quota: ProcessorQuota) {
+        let phase = mix(self.seed ^ u64::from(host));
+        self.hosts.borrow_mut()[host as usize].processor = Some(Processor::new(quota, self.now(), phase));
+    }
+
+    pub(crate) fn lift_processor_quotas(&self) {
+        self.hosts.borrow_mut().iter_mut().for_each(|host| host.processor = None);
+    }
+
+    /// Charges the host for a poll, or returns the time until which it has no processor.
+    pub(crate) fn admit_poll(&self, host: HostId) -> Result<(), u64> {
+        let processor = &mut self.hosts.borrow_mut()[host as usize].processor;
+        processor.as_mut().map_or(Ok(()), |processor| processor.admit_poll(self.now()))
+    }
+
+    pub(crate) fn charge_bytes(&self, host: HostId, len: usize) {
+        if let Some(processor) = &mut self.hosts.borrow_mut()[host as usize].processor {
+            processor.charge_bytes(len);
+        }
+    }
+
+    /// What has arrived so far of the bytes that the host's machine has exchanged with others. The driver has no link.
+    pub(crate) fn traffic(&self, host: HostId) -> Option<Traffic> {
+        (host != DRIVER).then(|| self.network.traffic(host, self.now()))
     }
 
     pub(crate) fn set_wall_clock_offset_ms(&self, host: HostId, offset_ms: i64) {

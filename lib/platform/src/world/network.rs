@@ -3,7 +3,7 @@
 //! A connection is two pipes of units. A unit is what one write call gave; it arrives after a drawn delay and
 //! never before the unit ahead of it. When faults are on, a unit may be lost, repeated or damaged, or cut the
 //! connection. A partition drops units silently; a connection that lost one so is reset some seconds later.
-//! A unit also waits until it has passed each `bottleneck` on its way.
+//! A unit also waits until it has passed each `bottleneck` on its way. A large one then arrives in pieces.
 //!
 //! ```text
 //!   side 0: write -> pipes[0] -> read: side 1
@@ -16,10 +16,15 @@ use std::rc::{Rc, Weak};
 use std::task::Waker;
 use std::time::Duration;
 
-use super::bottleneck::{Bottleneck, Passage};
+use bytes::Bytes;
+
+use super::arrivals::{Arrivals, Unit};
+use super::host_id::HostId;
+use super::links::Links;
 use super::timers::TimerKey;
 use super::trace::digest;
-use super::{DRIVER, HostId, Process, World};
+use super::{DRIVER, Process, World};
+use crate::traffic::Traffic;
 
 /// Unread bytes of a pipe at which its writer waits.
 pub(crate) const WINDOW: usize = 4 << 20;
@@ -29,12 +34,17 @@ const LOOPBACK_NS: u64 = 10_000;
 const RESET_NS: (u64, u64) = (1_000_000_000, 8_000_000_000);
 /// How much longer a slow unit takes.
 const SLOW_FACTOR: u64 = 30;
+/// The first piece of a unit that passes a bottleneck. With it the reader sees a frame begin, and can time its transfer.
+const HEAD_BYTES: usize = 1 << 10;
+/// The further pieces. With them the first frame of a long write does not wait for the last.
+const PIECE_BYTES: usize = 64 << 10;
 /// Ports given for port 0 start here.
 const FIRST_FREE_PORT: u16 = 40_000;
 
 #[derive(Default)]
 pub(crate) struct Network {
     state: RefCell<NetworkState>,
+    pub(crate) links: RefCell<Links>,
 }
 
 #[derive(Default)]
@@ -45,17 +55,8 @@ struct NetworkState {
     sweep_at: usize,
     /// The partitioned pairs of hosts. Data sent from the first host of a pair to the second is dropped.
     cut: BTreeSet<(HostId, HostId)>,
-    bottlenecks: BTreeMap<NetworkSegment, Bottleneck>,
     next_port: u16,
     connection_count: u64,
-}
-
-/// One direction of a part of the network that can have a rate.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum NetworkSegment {
-    OutOf(HostId),
-    Into(HostId),
-    Between { from: HostId, to: HostId },
 }
 
 /// A listener's queue.
@@ -100,6 +101,11 @@ pub(crate) struct Pipe {
     pub(crate) units: VecDeque<Unit>,
     /// Bytes not read yet.
     pub(crate) unread: usize,
+    /// The bytes of all units so far.
+    pub(crate) sent_bytes: u64,
+    /// Bytes that were written and never arrive, because of a partition or because the reader has gone.
+    pub(crate) dropped_bytes: u64,
+    arrivals: Arrivals,
     /// The arrival time of the last unit, or of the end of the stream. The next one arrives no earlier.
     pub(crate) last_at: u64,
     /// When the reader sees the end.
@@ -111,18 +117,9 @@ pub(crate) struct Pipe {
     pub(crate) writer: Waiter,
 }
 
-pub(crate) struct Unit {
-    /// When it arrives if no bottleneck holds it up.
-    at: u64,
-    passages: Vec<Passage>,
-    pub(crate) bytes: Vec<u8>,
-    pub(crate) read: usize,
-}
-
-impl Unit {
-    /// Units that are sent later can postpone this time.
-    pub(crate) fn arrives_at(&self) -> u64 {
-        self.passages.iter().fold(self.at, |at, passage| at.max(passage.get()))
+impl Pipe {
+    pub(crate) fn arrived_bytes(&mut self, now: u64) -> u64 {
+        self.arrivals.count(&self.units, now)
     }
 }
 
@@ -210,37 +207,43 @@ impl Network {
         self.state.borrow_mut().cut.clear();
     }
 
-    pub(crate) fn limit(&self, segment: NetworkSegment, bytes_per_s: u64) {
-        self.state.borrow_mut().bottlenecks.insert(segment, Bottleneck::new(bytes_per_s));
-    }
-
-    /// Removes all bottlenecks. The units that wait for them go on at once.
+    /// Removes all limits. The units that wait for them go on at once.
     pub(crate) fn lift_limits(&self, world: &World) {
-        let mut state = self.state.borrow_mut();
-        if std::mem::take(&mut state.bottlenecks).is_empty() {
+        if !self.links.borrow_mut().lift_limits(world.now()) {
             return;
         }
-        for connection in state.connections.iter().filter_map(Weak::upgrade) {
+        for connection in self.state.borrow().connections.iter().filter_map(Weak::upgrade) {
             for pipe in &mut connection.borrow_mut().pipes {
-                pipe.units.iter_mut().for_each(|unit| unit.passages.clear());
                 if let Some(first) = pipe.units.front() {
-                    pipe.reader.wake_at(world, first.at);
+                    pipe.reader.wake_at(world, first.arrives_at());
                 }
             }
         }
     }
 
-    /// Queues a unit of `len` bytes at each bottleneck between two hosts.
-    fn enqueue(&self, now: u64, connection: u64, from: HostId, to: HostId, len: usize) -> Vec<Passage> {
-        let bottlenecks = &mut self.state.borrow_mut().bottlenecks;
-        if bottlenecks.is_empty() || from == to {
-            return Vec::new();
+    /// The link of the host's machine carries nothing before `until`.
+    pub(crate) fn stall(&self, host: HostId, now: u64, until: u64) {
+        self.for_pipes_of_link(host, |pipe| {
+            pipe.arrived_bytes(now);
+            pipe.arrivals.pause_until(until);
+        });
+        self.links.borrow_mut().stall(host, now, until);
+    }
+
+    pub(crate) fn traffic(&self, host: HostId, now: u64) -> Traffic {
+        self.for_pipes_of_link(host, |pipe| _ = pipe.arrived_bytes(now));
+        self.links.borrow().traffic(host)
+    }
+
+    fn for_pipes_of_link(&self, host: HostId, mut visit: impl FnMut(&mut Pipe)) {
+        let links = self.links.borrow();
+        let is_there = |process: &Process| links.machine_of(process.host) == links.machine_of(host);
+        for connection in self.state.borrow().connections.iter().filter_map(Weak::upgrade) {
+            let mut connection = connection.borrow_mut();
+            if is_there(&connection.processes[0]) != is_there(&connection.processes[1]) {
+                connection.pipes.iter_mut().for_each(&mut visit);
+            }
         }
-        let segments = [NetworkSegment::OutOf(from), NetworkSegment::Between { from, to }, NetworkSegment::Into(to)];
-        segments
-            .iter()
-            .filter_map(|segment| Some(bottlenecks.get_mut(segment)?.enqueue(now, connection, len)))
-            .collect()
     }
 
     pub(crate) fn is_cut(&self, from: HostId, to: HostId) -> bool {
@@ -252,10 +255,12 @@ impl Network {
     pub(crate) fn connection(&self, from: &Rc<Process>, to: &Rc<Process>) -> Rc<RefCell<Connection>> {
         let mut state = self.state.borrow_mut();
         state.connection_count += 1;
+        let pipe =
+            |from, to| Pipe { arrivals: Arrivals::new(self.links.borrow_mut().counters(from, to)), ..Pipe::default() };
         let connection = Connection {
             number: state.connection_count,
             processes: [from.clone(), to.clone()],
-            pipes: [Pipe::default(), Pipe::default()],
+            pipes: [pipe(from.host, to.host), pipe(to.host, from.host)],
             reset_at: [None; 2],
         };
         let connection = Rc::new(RefCell::new(connection));
@@ -325,6 +330,7 @@ impl Connection {
         let random = &world.network_random;
         world.trace.event(now, "sends", from, digest(&bytes), u64::from(to));
         if world.network.is_cut(from, to) {
+            self.pipes[side].dropped_bytes += bytes.len() as u64;
             self.doom(world);
             return;
         }
@@ -357,13 +363,25 @@ impl Connection {
         let to = self.processes[1 - side].host;
         let pipe = &mut self.pipes[side];
         if pipe.deaf_at.is_some() {
+            pipe.dropped_bytes += bytes.len() as u64;
             return;
         }
-        let at = (world.now() + delay(world, from, to, bytes.len())).max(pipe.last_at);
+        let now = world.now();
+        let mut links = world.network.links.borrow_mut();
+        let queue_delay = links.queue_delay(now, from, to);
+        let begins_at = now + queue_delay.unwrap_or(0);
+        let at = (begins_at + delay(world, from, to, bytes.len())).max(pipe.last_at);
         pipe.last_at = at;
         pipe.unread += bytes.len();
-        let passages = world.network.enqueue(world.now(), self.number, from, to, bytes.len());
-        pipe.units.push_back(Unit { at, passages, bytes, read: 0 });
+        let mut rest = Bytes::from(bytes);
+        let mut piece_len = if queue_delay.is_some() && rest.len() > 2 * HEAD_BYTES { HEAD_BYTES } else { rest.len() };
+        while !rest.is_empty() {
+            let bytes = rest.split_to(piece_len.min(rest.len()));
+            let passages = links.enqueue(now, self.number, from, to, bytes.len());
+            pipe.sent_bytes += bytes.len() as u64;
+            pipe.units.push_back(Unit { begins_at, at, passages, end: pipe.sent_bytes, bytes });
+            piece_len = PIECE_BYTES;
+        }
         pipe.reader.wake_at(world, at);
     }
 
@@ -392,6 +410,7 @@ impl Connection {
         let at = world.now() + delay(world, from, to, 0);
         let pipe = &mut self.pipes[1 - side];
         pipe.deaf_at = Some(at);
+        pipe.arrived_bytes(world.now());
         pipe.units.clear();
         pipe.unread = 0;
         pipe.writer.wake_at(world, at);
@@ -435,6 +454,11 @@ pub(crate) fn delay(world: &World, from: HostId, to: HostId, len: usize) -> u64 
     }
     // One byte a nanosecond: about 8 Gbit/s.
     delay + len as u64
+}
+
+/// How long a packet without data takes between two hosts, with its wait in the queues of their links.
+pub(crate) fn packet_delay(world: &World, from: HostId, to: HostId) -> u64 {
+    world.network.links.borrow_mut().queue_delay(world.now(), from, to).unwrap_or(0) + delay(world, from, to, 0)
 }
 
 pub(crate) fn nanoseconds(duration: Duration) -> u64 {
