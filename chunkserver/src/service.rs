@@ -56,6 +56,7 @@ impl ChunkService {
     /// Starts serving a store, which stays on the reactor that opened it.
     pub fn add(&self, store: Store) {
         let id = store.id();
+        store.platform().watch_lag();
         let remote = Remote::new(store.platform(), store.clone());
         let served = ServedStore { status: store.status(), store: remote };
         let mut table = self.0.lock();

@@ -10,7 +10,8 @@ use platform::clock::Instant;
 use proto::ask;
 use types::ids::StoreId;
 
-use crate::meta::{Avoid, MetaClient, MetaError};
+use crate::meta::grants::Avoid;
+use crate::meta::{MetaClient, MetaError};
 use crate::speeds::Speeds;
 
 /// How long a disk that failed is avoided.
@@ -24,10 +25,19 @@ struct DiskAddress {
     store: StoreId,
 }
 
+/// The last of the calls to a disk that have failed since one succeeded.
+#[derive(Clone, Copy)]
+struct Failed {
+    at: Instant,
+    /// The store has said so itself, or a call has failed that began after another one had. One call without an answer, or
+    /// several at the same time, may be the fault of this machine's own link.
+    is_certain: bool,
+}
+
 struct DiskMapState {
     meta: MetaClient,
     places: RefCell<BTreeMap<u64, DiskAddress>>,
-    failed: RefCell<BTreeMap<u64, Instant>>,
+    failed: RefCell<BTreeMap<u64, Failed>>,
     /// When an append last waited for a disk's machine alone.
     straggled: RefCell<BTreeMap<u64, Instant>>,
     speeds: RefCell<Speeds>,
@@ -103,9 +113,16 @@ impl DiskMap {
         refreshing.detach();
     }
 
-    /// A call to this disk failed.
+    /// The store of this disk has refused a call because it has failed or is full.
     pub fn mark_failed(&self, disk: u64) {
-        self.0.failed.borrow_mut().insert(disk, self.0.meta.platform().clock().now());
+        self.0.failed.borrow_mut().insert(disk, Failed { at: self.0.meta.platform().clock().now(), is_certain: true });
+    }
+
+    /// A call to this disk that started at `began` got no answer.
+    pub fn mark_unanswered(&self, disk: u64, began: Instant) {
+        let mut failed = self.0.failed.borrow_mut();
+        let is_certain = failed.get(&disk).is_some_and(|last| last.is_certain || last.at <= began);
+        failed.insert(disk, Failed { at: self.0.meta.platform().clock().now(), is_certain });
     }
 
     /// Records that a call to this disk succeeded.
@@ -119,12 +136,12 @@ impl DiskMap {
     pub fn is_suspect(&self, disk: u64) -> bool {
         let failed = self.0.failed.borrow();
         let now = self.0.meta.platform().clock().now();
-        failed.get(&disk).is_some_and(|at| now.saturating_since(*at) < AVOID)
+        failed.get(&disk).is_some_and(|last| now.saturating_since(last.at) < AVOID)
     }
 
     /// Whether this disk failed recently, and later than `moment`.
     pub fn failed_since(&self, disk: u64, moment: Instant) -> bool {
-        self.is_suspect(disk) && self.0.failed.borrow().get(&disk).is_some_and(|at| *at > moment)
+        self.is_suspect(disk) && self.0.failed.borrow().get(&disk).is_some_and(|last| last.at > moment)
     }
 
     /// Whether two disks are known to be on one machine.
@@ -178,10 +195,12 @@ impl DiskMap {
     /// The disks that new chunks should avoid.
     pub fn avoid(&self) -> Avoid {
         let now = self.0.meta.platform().clock().now();
-        let failed = self.0.failed.borrow().keys().copied().filter(|disk| self.is_suspect(*disk)).collect();
+        let failures = self.0.failed.borrow();
+        let failed: Vec<u64> = failures.keys().copied().filter(|disk| self.is_suspect(*disk)).collect();
+        let doubtful = failed.iter().copied().filter(|disk| !failures[disk].is_certain).collect();
         let slow = self.0.speeds.borrow().slow(now).filter(|disk| !self.0.meta.is_disk_judged(*disk)).collect();
         let mut sick = self.0.meta.sick_parts().map(|parts| parts.slow_disks.clone()).unwrap_or_default();
         sick.extend(self.0.straggled.borrow().keys().filter(|disk| self.is_straggler(**disk)));
-        Avoid { failed, slow, sick, ..Avoid::default() }
+        Avoid { failed, doubtful, slow, sick, ..Avoid::default() }
     }
 }

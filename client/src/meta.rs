@@ -1,5 +1,6 @@
 //! Metaserver client: finds the leader, keeps a session, makes commands exactly-once.
 
+pub mod grants;
 mod heartbeat;
 
 use std::cell::{Cell, RefCell};
@@ -19,9 +20,7 @@ use proto::event::EventOrigin;
 use proto::meta::{ChunkEntry, RegisterSession};
 use proto::operations::{Ask, Body, Command, Query};
 use proto::outcome::{Outcome, Registered};
-use proto::plans::{
-    CheckDisk, DiskChecked, GrantRequest, Job, LeaseJobRequest, SealRequest, StripeFallback, WriteAdvice,
-};
+use proto::plans::{CheckDisk, DiskChecked, Job, LeaseJobRequest, SealRequest, WriteAdvice};
 use proto::refusal::Refusal;
 use proto::rows::RedundancyRow;
 use proto::service::{Answer, Failure, Request, class, code};
@@ -31,7 +30,6 @@ use rpc::call::{CallError, Reply};
 use rpc::peers::{Peers, split_address};
 use thiserror::Error;
 use types::ids::{Partition, RequestId, StoreId, VolumeId};
-use types::redundancy::ChunkPolicy;
 
 use crate::owned::Owned;
 use crate::tenants::registry::Tenants;
@@ -460,48 +458,6 @@ impl MetaClient {
         }
     }
 
-    /// Asks for up to 16 chunks for this session to write, with their placements. With `reserve` they may be on nearly
-    /// full disks, which is meant for writes that free space.
-    ///
-    /// Fails if there are too few disks, or if no leader answers in time.
-    pub async fn grant(
-        &self,
-        partition: Partition,
-        chunk_policy: ChunkPolicy,
-        count: usize,
-        reserve: bool,
-        avoid: Avoid,
-    ) -> Result<Vec<ChunkEntry>, MetaError> {
-        let deadline = self.platform().clock().now() + PATIENCE;
-        loop {
-            let ticket = self.ticket().await?;
-            let ask = GrantRequest {
-                redundancy: RedundancyRow::from(chunk_policy.policy),
-                target_redundancy: chunk_policy.target_redundancy.map(RedundancyRow::from),
-                class: chunk_policy.class,
-                prefers_ssd: chunk_policy.prefers_ssd,
-                count: count as u32,
-                session: ticket.session,
-                sequence: ticket.sequence,
-                floor: self.floor().min(ticket.sequence - 1),
-                partition: u32::from(partition.0),
-                avoid: avoid.failed.clone(),
-                slow: avoid.slow.clone(),
-                sick: avoid.sick.clone(),
-                stripe_fallback: avoid.stripe_fallback.into(),
-                reserve,
-            };
-            match self.ask(self.0.peers.new_request(), &Request::Grant(Box::new(ask))).await {
-                Ok(reply) => return Ok(self.checked_outcome(&ticket, reply)?.chunks),
-                // The request was resent to a slow leader, which planned it differently the second time. The first plan
-                // stands, and its chunks are released when the session ends. Retry as a new command.
-                Err(MetaError::Failed(failure))
-                    if failure.class == class::REFETCH && self.platform().clock().now() < deadline => {}
-                Err(error) => return Err(error),
-            }
-        }
-    }
-
     /// Fences and seals a chunk. `release` declares that no later commit of this session will name the chunk. It tries
     /// only briefly, and the caller decides when to ask again.
     ///
@@ -588,19 +544,6 @@ fn outcome_of(reply: Reply) -> Result<Box<Outcome>, MetaError> {
 fn query_of(ask: Ask) -> Query {
     let known_level = if matches!(ask, Ask::Cluster(_)) { proto::level::CURRENT } else { 0 };
     Query { ask: Some(ask), known_level, ..Query::default() }
-}
-
-/// Disks that new chunks should not be placed on.
-#[derive(Clone, Debug, Default)]
-pub struct Avoid {
-    /// Disks to which a call failed a moment ago.
-    pub failed: Vec<u64>,
-    /// Disks of older nodes that this process finds much slower than the others.
-    pub slow: Vec<u64>,
-    /// Disks that the leader calls slow for this process, or for which an append has just waited alone.
-    pub sick: Vec<u64>,
-    /// What is granted instead of stripes that would need such disks, or silent ones.
-    pub stripe_fallback: StripeFallback,
 }
 
 #[cfg(test)]

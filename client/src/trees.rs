@@ -274,6 +274,11 @@ impl TreeClient {
         self.timeout
     }
 
+    /// Waits for something that may have to wait for written bytes. The timeout does not run while they wait for a full link.
+    pub(crate) async fn wait_behind_writes<T>(&self, waiting: impl Future<Output = T>) -> Result<T> {
+        self.meta.peers().timeout_after_sending(self.timeout, waiting).await.map_err(|_| Errno::Io)
+    }
+
     /// A client of the same tree without a timeout, for work that no application waits for.
     pub(crate) fn without_timeout(&self) -> TreeClient {
         TreeClient { timeout: FOR_EVER, ..self.clone() }
@@ -359,7 +364,7 @@ impl TreeClient {
         if queue.is_finished(position) {
             return Ok(());
         }
-        self.meta.platform().clock().timeout(self.timeout, queue.wait_for(position)).await.map_err(|_| Errno::Io)
+        self.wait_behind_writes(queue.wait_for(position)).await
     }
 
     /// Waits until the leader has the queued changes on which an answer may depend.

@@ -1,4 +1,4 @@
-//! Sends the requests of a job in pieces, each when its store admits it.
+//! Sends the requests of a job in pieces, each when its store admits it and this machine's link has room for it.
 //!
 //! A store of an older version admits nothing, and only says whether it serves clients. While it does, it gets one
 //! request at a time, with a pause after each.
@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use platform::Platform;
 use platform::clock::Instant;
-use proto::background::{Admit, Rank};
+use proto::background::{Admit, Rank, RepairShare};
 use proto::rows::ShardRow;
 use rpc::call::CallError;
 use rpc::peers::Peers;
@@ -21,7 +21,7 @@ use tokio::sync::Mutex;
 use types::ids::{ChunkId, RequestId};
 
 use super::window::Window;
-use crate::chunk::shards::Shards;
+use crate::chunk::shards::{CallOptions, Shards};
 
 /// For an older store with clients, pause three times as long as the request took (25 % duty cycle).
 const PAUSE: u32 = 3;
@@ -106,11 +106,13 @@ impl Pieces {
     ) -> Result<(), CallError> {
         let request = self.pacing.peers.new_request();
         let bytes = parts.iter().map(|part| part.len() as u64).sum();
+        let watch = self.pacing.peers.watch();
+        let options = CallOptions { watch: Some(&watch), reserve: self.frees_room, ..request.into() };
         let mut next = offset;
         let appends = parts.into_iter().map(|part| {
             let at = next;
             next += part.len() as u64;
-            self.pacing.shards.append(self.chunk.0, shard, epoch, at, part, self.frees_room, request)
+            self.pacing.shards.append(self.chunk.0, shard, epoch, at, part, options)
         });
         self.send(shard.disk, request, bytes, appends).await?.into_iter().try_for_each(|answer| answer.map(drop))
     }
@@ -129,6 +131,7 @@ impl Pieces {
 
     /// Waits until these disks would admit a piece. It follows appends whose disks were not known before.
     pub(super) async fn wait_for_disks(&self, disks: &[u64]) {
+        self.wait_for_link().await;
         // A disk that cannot be asked fails the next append, and the writer then takes another chunk.
         join_all(disks.iter().map(|disk| self.wait_for_turn(*disk, self.pacing.peers.new_request(), 0))).await;
     }
@@ -144,9 +147,11 @@ impl Pieces {
         let pauses = self.wait_for_turn(disk, request, bytes).await? == Admission::OlderStore && shards.is_busy();
         if !pauses && !shards.disks().is_slow(disk) {
             let _permit = window.enter().await;
+            self.wait_for_link().await;
             return Ok(join_all(calls).await);
         }
-        // On a slow disk or link, the last of several requests at once would time out.
+        self.wait_for_link().await;
+        // On a slow disk, the last of several requests at once would time out.
         let mut answers = Vec::new();
         for call in calls {
             let answer = if pauses { self.with_pause(disk, call).await } else { call.await };
@@ -157,6 +162,21 @@ impl Pieces {
             }
         }
         Ok(answers)
+    }
+
+    /// Waits until the background work of this process is within its share of the machine's link.
+    async fn wait_for_link(&self) {
+        let clock = self.platform().clock();
+        let share = RepairShare::stated(self.pacing.repair_share.get()).thousandths(self.rank);
+        while self.hurries_from.is_none_or(|from| clock.now() < from) {
+            let wait = self.platform().meters().link_share.wait_for(share, clock.now());
+            if wait.is_zero() {
+                break;
+            }
+            self.yields_to_clients.set(true);
+            self.steps.update(|steps| steps + 1);
+            clock.sleep(wait).await;
+        }
     }
 
     async fn wait_for_turn(&self, disk: u64, request: RequestId, bytes: u64) -> Result<Admission, CallError> {

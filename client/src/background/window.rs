@@ -1,7 +1,7 @@
-//! Limits the pieces that an executor has on the network, where no store's admission protects the clients.
+//! Limits the pieces that an executor has on the network.
 //!
 //! The limit follows the delay of small calls that share the pieces' connections, as in LEDBAT (RFC 6817). Without it,
-//! disks that are faster than the link would fill its queue until requests time out.
+//! disks that are faster than the link would fill its queue, and a piece that is urgent would wait behind all others.
 
 use std::cell::Cell;
 use std::time::Duration;

@@ -149,16 +149,22 @@ impl BlobWriter {
 
     async fn append(&mut self, payload: Bytes) -> Result<(), ObjectError> {
         let logical = self.written - self.pending_len as u64 - payload.len() as u64;
-        let writer = self.context.writer.clone();
-        let partition = self.partition;
-        let policy = self.policy;
-        let work = async move { writer.append(partition, policy, payload).await };
-        let task = self.context.meta.platform().tasks().spawn(carried(work));
+        let task = self.start_append(self.policy, payload).await;
         self.running.push_back((logical, task));
         while self.running.len() >= APPENDS_MAX {
             self.reap().await?;
         }
         Ok(())
+    }
+
+    /// Starts a task, because a cancelled append would leave a hole in the chunk that stalls later appends. It waits for the turn
+    /// first, so that a body whose client has left keeps no place in the queue.
+    async fn start_append(&self, policy: ChunkPolicy, payload: Bytes) -> TaskHandle<Stored> {
+        let writer = self.context.writer.clone();
+        let partition = self.partition;
+        let turn = writer.wait_for_turn(partition, policy, payload.len()).await;
+        let work = async move { writer.append_in_turn(partition, policy, payload, turn).await };
+        self.context.meta.platform().tasks().spawn(carried(work))
     }
 
     async fn reap(&mut self) -> Result<(), ObjectError> {
@@ -207,11 +213,7 @@ impl BlobWriter {
             let (extent, pin) = if len <= PACK_MAX {
                 self.context.packer.append(self.partition, small, payload).await?
             } else {
-                // Runs as a task: a cancelled append would leave a hole in the chunk that stalls later appends.
-                let writer = self.context.writer.clone();
-                let partition = self.partition;
-                let work = async move { writer.append(partition, small, payload).await };
-                let task = self.context.meta.platform().tasks().spawn(carried(work));
+                let task = self.start_append(small, payload).await;
                 task.await.map_err(|_| ObjectError::Unavailable("the process is stopping".into()))??
             };
             self.keep(logical, extent, pin);

@@ -82,7 +82,7 @@ impl Packer {
                 joined.freeze()
             }
         };
-        let append = self.writer.append(partition, chunk_policy, data);
+        let append = self.writer.append_at_once(partition, chunk_policy, data);
         // The record carries the first request's id; the other requests are logged.
         let first = group.iter().find_map(|waiting| waiting.request);
         let stored = match first {

@@ -4,6 +4,7 @@
 use std::cell::{Cell, OnceCell, RefCell};
 use std::num::NonZeroUsize;
 use std::ops::Range;
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ use proto::ask;
 use proto::meta::ChunkEntry;
 use proto::query::{AskBlob, AskChunks};
 use proto::rows::{BlobRow, ChunkRow, ChunkState, Frames, ShardRow};
+use rpc::watch::Watch;
 use thiserror::Error;
 use types::ids::{ChunkId, Partition};
 use types::redundancy::Redundancy;
@@ -28,7 +30,7 @@ use super::frame_streams::{FrameStreams, WINDOW_LEN, Window, read_windows};
 use super::frames::FrameReader;
 use super::layout::{ColumnRun, column_runs, scatter};
 use super::layouts::Layouts;
-use super::shards::Shards;
+use super::shards::{CallOptions, Shards};
 use super::writer::ChunkWriter;
 use crate::cold_reads::{ColdReads, RemoteUnreadable};
 use crate::disks::DiskMap;
@@ -37,7 +39,7 @@ use crate::meta::{MetaClient, MetaError};
 /// The most logical bytes of one read.
 pub const READ_MAX: u64 = 1 << 20;
 const _: () = assert!(WINDOW_LEN <= READ_MAX);
-/// A hedge is sent after this multiple of the usual latency.
+/// A hedge is sent when a shard is to blame for this multiple of the usual latency. On a full link it would only add to the queue.
 const HEDGE_FACTOR: u32 = 4;
 const HEDGE_MIN: Duration = Duration::from_millis(10);
 const HEDGE_MAX: Duration = Duration::from_millis(500);
@@ -286,11 +288,18 @@ impl ChunkReader {
         (Duration::from_micros(self.0.usual_us.get()) * HEDGE_FACTOR).clamp(HEDGE_MIN, HEDGE_MAX)
     }
 
-    async fn timed(&self, chunk: ChunkId, shard: ShardRow, offset: u64, len: u64) -> Result<Bytes, String> {
+    async fn timed(
+        &self,
+        chunk: ChunkId,
+        shard: ShardRow,
+        offset: u64,
+        len: u64,
+        watch: &Watch,
+    ) -> Result<Bytes, String> {
         let clock = self.platform().clock();
         let start = clock.now();
-        let request = self.0.meta.peers().new_request();
-        let read = self.0.shards.read(chunk.0, shard, offset, len as u32, request).await;
+        let options = CallOptions { watch: Some(watch), ..self.0.meta.peers().new_request().into() };
+        let read = self.0.shards.read(chunk.0, shard, offset, len as u32, options).await;
         match read {
             Ok(bytes) => {
                 let took = clock.now().saturating_since(start).as_micros() as u64;
@@ -317,30 +326,30 @@ impl ChunkReader {
     async fn read_copies(&self, chunk: ChunkId, row: &ChunkRow, offset: u64, len: u64) -> Result<Bytes, String> {
         let mut order = self.order(chunk, offset, &row.shards).into_iter();
         let mut last = "chunk has no shards".to_owned();
-        let clock = self.platform().clock();
+        let watch = &self.0.meta.peers().watch();
         let Some(first) = order.next() else { return Err(last) };
         // Fast path: the first copy answers in time.
-        let mut first = Box::pin(self.timed(chunk, first, offset, len));
+        let mut first = Box::pin(self.timed(chunk, first, offset, len, watch));
         let mut running = FuturesUnordered::new();
-        match clock.timeout(self.hedge_after(), &mut first).await {
+        match watch.timeout(self.hedge_after(), &mut first).await {
             Ok(Ok(bytes)) => return Ok(bytes),
             Ok(Err(why)) => last = why,
             Err(_) => {
                 running.push(first);
                 if let Some(shard) = order.next() {
                     self.0.hedged.set(self.0.hedged.get() + 1);
-                    running.push(Box::pin(self.timed(chunk, shard, offset, len)));
+                    running.push(Box::pin(self.timed(chunk, shard, offset, len, watch)));
                 }
             }
         }
         loop {
             if running.is_empty() {
                 match order.next() {
-                    Some(shard) => running.push(Box::pin(self.timed(chunk, shard, offset, len))),
+                    Some(shard) => running.push(Box::pin(self.timed(chunk, shard, offset, len, watch))),
                     None => return Err(last),
                 }
             }
-            match clock.timeout(self.hedge_after(), running.next()).await {
+            match watch.timeout(self.hedge_after(), running.next()).await {
                 Ok(Some(Ok(bytes))) => return Ok(bytes),
                 Ok(Some(Err(why))) => last = why,
                 Ok(None) => {}
@@ -348,7 +357,7 @@ impl ChunkReader {
                     // Slow: ask another shard as well. When there is none, wait on.
                     if let Some(shard) = order.next() {
                         self.0.hedged.set(self.0.hedged.get() + 1);
-                        running.push(Box::pin(self.timed(chunk, shard, offset, len)));
+                        running.push(Box::pin(self.timed(chunk, shard, offset, len, watch)));
                     } else if let Some(answer) = running.next().await {
                         match answer {
                             Ok(bytes) => return Ok(bytes),
@@ -391,15 +400,10 @@ impl ChunkReader {
             let shard = here(run.column);
             async move {
                 let Some(shard) = shard else { return Err("shard is missing".to_owned()) };
-                let clock = self.platform().clock();
+                let watch = &self.0.meta.peers().watch();
+                let read = pin!(self.timed(chunk, shard, run.start, run.end - run.start, watch));
                 // Well past the usual latency, reconstruction from the others is quicker than waiting.
-                match clock
-                    .timeout(self.hedge_after() * 2, self.timed(chunk, shard, run.start, run.end - run.start))
-                    .await
-                {
-                    Ok(answer) => answer,
-                    Err(_) => Err("shard is slow".to_owned()),
-                }
+                watch.timeout(self.hedge_after() * 2, read).await.unwrap_or_else(|_| Err("shard is slow".to_owned()))
             }
         });
         let answers = futures_util::future::join_all(reads).await;
@@ -454,14 +458,15 @@ impl ChunkReader {
         let others: Vec<ShardRow> = row.shards.iter().copied().filter(is_open).collect();
         // The wanted shard itself is asked last. It may be merely slow.
         let own = row.shards.iter().copied().find(|shard| shard.index as usize == column);
+        let watch = &self.0.meta.peers().watch();
         let mut order = self.order(chunk, start, &others).into_iter().chain(own).peekable();
         let mut running = FuturesUnordered::new();
         let mut last = "too few shards".to_owned();
-        let ask = |shard: ShardRow| async move { (shard, self.timed(chunk, shard, start, end - start).await) };
+        let ask = |shard: ShardRow| async move { (shard, self.timed(chunk, shard, start, end - start, watch).await) };
         while present.len() < needed {
             running.extend(order.by_ref().take(needed.saturating_sub(present.len() + running.len())).map(ask));
             let answer = match order.peek() {
-                Some(_) => self.platform().clock().timeout(self.hedge_after(), running.next()).await,
+                Some(_) => watch.timeout(self.hedge_after(), running.next()).await,
                 None => Ok(running.next().await),
             };
             match answer {

@@ -10,19 +10,38 @@ use proto::background::{Admit, AdmitAnswer};
 use proto::chunk::{Append, Read, Seal, ShardName, ShardState};
 use proto::rows::ShardRow;
 use proto::service::{Answer, Failure, Request, class, code};
+use proto::traffic_class::TrafficClass;
 use rpc::call::CallError;
-use rpc::peers::Peers;
+use rpc::peers::{Outbound, Peers};
+use rpc::watch::Watch;
 use types::ids::RequestId;
 
 use crate::disks::DiskMap;
 
-/// How long an append may take before its chunk is given up.
+/// How long a store may be to blame for an append before its chunk is given up.
 pub const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a read of one shard may take.
+/// The same for a read of one shard.
 pub const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long background work stays throttled after a disk reported client traffic. Longer than its longest pause.
 const BUSY: Duration = Duration::from_secs(1);
+
+/// How a call to a shard is made.
+#[derive(Clone, Copy)]
+pub struct CallOptions<'a> {
+    pub request: RequestId,
+    pub watch: Option<&'a Watch>,
+    /// In place of the request's usual one.
+    pub class: Option<TrafficClass>,
+    /// An append may use the store's reserved space.
+    pub reserve: bool,
+}
+
+impl From<RequestId> for CallOptions<'_> {
+    fn from(request: RequestId) -> Self {
+        CallOptions { request, watch: None, class: None, reserve: false }
+    }
+}
 
 /// Calls shards by their rows. Cheap to clone.
 #[derive(Clone)]
@@ -60,7 +79,7 @@ impl Shards {
     async fn call(
         &self,
         disk: u64,
-        request: RequestId,
+        CallOptions { request, watch, class, .. }: CallOptions<'_>,
         body: Request,
         payload: Bytes,
         timeout: Duration,
@@ -73,7 +92,10 @@ impl Shards {
         let Some((address, store)) = place else {
             return Err(CallError::Refused(Failure::new(class::REFETCH, code::WRONG_TARGET, "no such disk")));
         };
-        let called = self.peers.call(&address, store, request, body, payload, timeout).await;
+        let began = self.peers.platform().clock().now();
+        let class = class.unwrap_or_else(|| body.traffic_class(payload.len()));
+        let called =
+            self.peers.send(Outbound { address: &address, store, request, body, payload, timeout, class, watch }).await;
         let is_elsewhere = match &called {
             Err(CallError::Refused(failure)) => failure.code == code::WRONG_TARGET,
             Err(CallError::Unreachable { .. }) => true,
@@ -87,16 +109,13 @@ impl Shards {
             Ok(reply) if matches!(reply.answer, Answer::Admit(_)) => {}
             Ok(_) => self.disks.mark_healthy(disk),
             Err(CallError::Refused(failure)) if failure.code != code::DISK && failure.code != code::FULL => {}
-            Err(_) => self.disks.mark_failed(disk),
+            Err(CallError::Refused(_) | CallError::Confused { .. }) => self.disks.mark_failed(disk),
+            Err(CallError::TimedOut { .. } | CallError::Unreachable { .. }) => self.disks.mark_unanswered(disk, began),
         }
         called
     }
 
-    /// Appends to one shard, and returns when the bytes are flushed there. With `reserve` they may use the store's
-    /// reserved space.
-    ///
-    /// After an error, the bytes may or may not have been stored.
-    #[expect(clippy::too_many_arguments, reason = "everything an append names")]
+    /// Appends to one shard, and returns when the bytes are flushed there. After an error, they may or may not have been stored.
     pub async fn append(
         &self,
         chunk: u64,
@@ -104,16 +123,17 @@ impl Shards {
         epoch: u64,
         offset: u64,
         payload: Bytes,
-        reserve: bool,
-        request: RequestId,
+        options: CallOptions<'_>,
     ) -> Result<ShardState, CallError> {
         let name = ShardName { placement: shard.placement, chunk, index: shard.index };
+        let reserve = options.reserve;
         let body = Request::Append(Append { shard: name, epoch, offset, reserve, background: self.busy.is_some() });
         let clock = self.peers.platform().clock();
         let began = clock.now();
-        let called = self.call(shard.disk, request, body, payload, APPEND_TIMEOUT).await;
+        let called = self.call(shard.disk, options, body, payload, APPEND_TIMEOUT).await;
         // Timeouts count too: they are the strongest sign of a slow disk.
-        if matches!(&called, Ok(_) | Err(CallError::TimedOut { .. })) {
+        let has_queued = options.watch.is_some_and(Watch::has_excused);
+        if called.is_ok() && !has_queued || matches!(called, Err(CallError::TimedOut { .. })) {
             self.disks.note_append(shard.disk, clock.now().saturating_since(began));
         }
         match called?.answer {
@@ -123,17 +143,17 @@ impl Shards {
     }
 
     /// Reads checksum-verified bytes from one shard. After an error the caller should read another shard.
-    pub async fn read(
+    pub async fn read<'a>(
         &self,
         chunk: u64,
         shard: ShardRow,
         offset: u64,
         len: u32,
-        request: RequestId,
+        options: impl Into<CallOptions<'a>>,
     ) -> Result<Bytes, CallError> {
         let name = ShardName { placement: shard.placement, chunk, index: shard.index };
         let body = Request::Read(Read { shard: name, offset, len, background: self.busy.is_some() });
-        let reply = self.call(shard.disk, request, body, Bytes::new(), READ_TIMEOUT).await?;
+        let reply = self.call(shard.disk, options.into(), body, Bytes::new(), READ_TIMEOUT).await?;
         match reply.answer {
             Answer::Data(done) if reply.payload.len() == len as usize => {
                 if let Some(busy) = self.busy.as_ref().filter(|_| done.busy) {
@@ -152,7 +172,10 @@ impl Shards {
         ask: Admit,
         request: RequestId,
     ) -> Result<Option<AdmitAnswer>, CallError> {
-        match self.call(disk, request, Request::Admit(ask), Bytes::new(), READ_TIMEOUT).await.map(|reply| reply.answer)
+        match self
+            .call(disk, request.into(), Request::Admit(ask), Bytes::new(), READ_TIMEOUT)
+            .await
+            .map(|reply| reply.answer)
         {
             Ok(Answer::Admit(answer)) => Ok(Some(answer)),
             Ok(_) => Err(CallError::Confused { address: format!("disk {disk}") }),
@@ -172,7 +195,7 @@ impl Shards {
     ) -> Result<ShardState, CallError> {
         let name = ShardName { placement: shard.placement, chunk, index: shard.index };
         let body = Request::Seal(Seal { shard: name, epoch, len });
-        match self.call(shard.disk, request, body, Bytes::new(), APPEND_TIMEOUT).await?.answer {
+        match self.call(shard.disk, request.into(), body, Bytes::new(), APPEND_TIMEOUT).await?.answer {
             Answer::Shard(state) => Ok(state),
             _ => Err(CallError::Confused { address: format!("disk {}", shard.disk) }),
         }

@@ -2,8 +2,8 @@
 //! unknown, the writer abandons the chunk, has it sealed in the background and continues in one that was granted ahead.
 //!
 //! ```text
-//! append -> chunk with room -> all shards at once -> all acked: extent
-//!                                   | any error: chunk is broken, same bytes to the next chunk
+//! append -> turn -> chunk with room -> all shards at once -> all acked: extent
+//!                                           | any error: chunk is broken, same bytes to the next chunk
 //! ```
 //!
 //! A chunk stays pinned while extents in it may still be committed; when the last pin goes the
@@ -11,14 +11,17 @@
 
 mod grants;
 mod shard_appends;
+pub mod window;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::pin::pin;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
+use futures_util::future::poll_immediate;
 use platform::clock::Instant;
 use proto::meta::ChunkEntry;
 use proto::rows::ShardRow;
@@ -30,6 +33,7 @@ use types::ids::{ChunkId, Partition};
 use types::redundancy::{ChunkPolicy, Redundancy};
 
 use self::shard_appends::AppendFailure;
+use self::window::{Permit, Window};
 use super::parity::Parity;
 use super::release::ReleaseQueue;
 use super::shards::Shards;
@@ -37,8 +41,10 @@ use crate::meta::{MetaClient, MetaError, ReleasesChunks};
 
 /// The most bytes one shard takes in one append.
 pub const APPEND_MAX: usize = 1 << 20;
-/// How long an append tries before it gives up.
+/// How long an append tries before it gives up. Its wait for a turn counts only while no other append is stored.
 const PATIENCE: Duration = Duration::from_secs(20);
+/// An append that is out of patience still takes its turn, unless nothing has been stored for this long.
+const STALLED_AFTER: Duration = Duration::from_secs(1);
 /// Chunks that an append may abandon before it starts to back off.
 const GIVEN_UP_AT_ONCE: u32 = 2;
 /// The first backoff; each is twice the one before, up to 64 times this.
@@ -130,6 +136,7 @@ struct ChunkPool {
     ahead_target: Cell<usize>,
     /// No chunks are requested in advance before this time.
     backoff_until: Cell<Option<Instant>>,
+    window: Rc<Window>,
 }
 
 impl ChunkPool {
@@ -147,6 +154,27 @@ impl ChunkPool {
         }
         self.begun.set(Some(now));
         self.bytes.set(0);
+    }
+}
+
+/// Whether an append waits in the window of its pool.
+enum Pacing {
+    /// It may have its first turn already.
+    InTurn(Option<Permit>),
+    AtOnce,
+}
+
+/// What the attempts of one append share.
+struct Attempts {
+    reserve: bool,
+    pacing: Pacing,
+    deadline: Instant,
+    waited_for_room: Duration,
+}
+
+impl Attempts {
+    fn are_over(&self, now: Instant) -> bool {
+        now >= self.deadline + self.waited_for_room
     }
 }
 
@@ -339,7 +367,33 @@ impl ChunkWriter {
         chunk_policy: impl Into<ChunkPolicy>,
         data: Bytes,
     ) -> Result<(Extent, Pin), WriteError> {
-        self.append_with(partition, chunk_policy.into(), data, self.0.reserve).await
+        self.append_with(partition, chunk_policy.into(), data, self.0.reserve, Pacing::InTurn(None)).await
+    }
+
+    /// Waits until an append of `len` bytes may begin. Unlike an append, this wait may be cancelled.
+    pub async fn wait_for_turn(&self, partition: Partition, chunk_policy: ChunkPolicy, len: usize) -> Permit {
+        self.pool(partition, chunk_policy).window.enter(self.platform().clock(), len as u64).await
+    }
+
+    /// Like [`ChunkWriter::append`], after [`ChunkWriter::wait_for_turn`].
+    pub async fn append_in_turn(
+        &self,
+        partition: Partition,
+        chunk_policy: ChunkPolicy,
+        data: Bytes,
+        turn: Permit,
+    ) -> Result<(Extent, Pin), WriteError> {
+        self.append_with(partition, chunk_policy, data, self.0.reserve, Pacing::InTurn(Some(turn))).await
+    }
+
+    /// Like [`ChunkWriter::append`], but ahead of those that wait for their turn. The caller limits what it has in flight.
+    pub(super) async fn append_at_once(
+        &self,
+        partition: Partition,
+        chunk_policy: ChunkPolicy,
+        data: Bytes,
+    ) -> Result<(Extent, Pin), WriteError> {
+        self.append_with(partition, chunk_policy, data, self.0.reserve, Pacing::AtOnce).await
     }
 
     /// Like [`ChunkWriter::append`], for writes that eventually free space: they may use reserved space.
@@ -352,7 +406,7 @@ impl ChunkWriter {
         chunk_policy: ChunkPolicy,
         data: Bytes,
     ) -> Result<(Extent, Pin), WriteError> {
-        self.append_with(partition, chunk_policy, data, true).await
+        self.append_with(partition, chunk_policy, data, true, Pacing::InTurn(None)).await
     }
 
     #[boxed(?Send)]
@@ -362,19 +416,17 @@ impl ChunkWriter {
         chunk_policy: ChunkPolicy,
         data: Bytes,
         reserve: bool,
+        pacing: Pacing,
     ) -> Result<(Extent, Pin), WriteError> {
         assert!(data.len() / chunk_policy.policy.needed() <= APPEND_MAX, "more than an append takes");
         let clock = self.platform().clock().clone();
-        let deadline = clock.now() + PATIENCE;
+        let began = if let Pacing::InTurn(Some(turn)) = &pacing { turn.asked } else { clock.now() };
+        let mut attempts = Attempts { reserve, pacing, deadline: began + PATIENCE, waited_for_room: Duration::ZERO };
         let pool = self.pool(partition, chunk_policy);
         let mut columns: Option<((Redundancy, usize), Vec<Bytes>)> = None;
         let mut given_up = 0u32;
-        let mut waited_for_room = Duration::ZERO;
         loop {
-            let open = match reserve {
-                true => self.chunk_with_reserve(&pool, data.len() as u64).await?,
-                false => self.chunk_for_data(&pool, data.len() as u64, &mut waited_for_room).await?,
-            };
+            let (open, turn) = self.chunk_in_turn(&pool, data.len() as u64, &mut attempts).await?;
             let policy = open.redundancy;
             if columns.as_ref().is_none_or(|(layout, _)| *layout != (policy, open.cell)) {
                 columns = Some(((policy, open.cell), self.0.parity.columns(self.platform(), policy, open.cell, &data)));
@@ -389,14 +441,16 @@ impl ChunkWriter {
             let AppendFailure { why, is_sealed, is_full } =
                 match self.append_all(&open, shard_offset, payloads, reserve).await {
                     Ok(()) => {
+                        turn.inspect(|turn| turn.note_stored(clock.now()));
                         let extent = Extent { logical: 0, chunk: ChunkId(open.chunk), offset, len: data.len() as u64 };
                         return Ok((extent, Pin(open)));
                     }
                     Err(failed) => failed,
                 };
+            drop(turn);
             tracing::debug!(chunk = %ChunkId(open.chunk), %why, "chunk given up, going on in another one");
             self.give_up(&pool, &open);
-            if clock.now() >= deadline + waited_for_room {
+            if attempts.are_over(clock.now()) {
                 return Err(WriteError::Unavailable(why));
             }
             if is_sealed {
@@ -410,6 +464,44 @@ impl ChunkWriter {
                 clock.sleep(BACKOFF_MIN * (1 << doublings)).await;
             }
             given_up += 1;
+        }
+    }
+
+    /// Waits for the turn of an attempt and then chooses its chunk, so that no offset is held during the wait.
+    async fn chunk_in_turn(
+        &self,
+        pool: &Rc<ChunkPool>,
+        len: u64,
+        attempts: &mut Attempts,
+    ) -> Result<(Rc<OpenChunk>, Option<Permit>), WriteError> {
+        let clock = self.platform().clock();
+        loop {
+            let turn = match &mut attempts.pacing {
+                Pacing::AtOnce => None,
+                Pacing::InTurn(None) => Some(pool.window.enter(clock, len).await),
+                Pacing::InTurn(first) => first.take(),
+            };
+            if let Some(turn) = &turn {
+                attempts.deadline = attempts.deadline + turn.moved_for;
+                if turn.stalled_for >= STALLED_AFTER && attempts.are_over(clock.now()) {
+                    return Err(WriteError::Unavailable("the appends before it could not be stored".into()));
+                }
+            }
+            let mut choosing = pin!(async {
+                match attempts.reserve {
+                    true => self.chunk_with_reserve(pool, len).await,
+                    false => self.chunk_for_data(pool, len, &mut attempts.waited_for_room).await,
+                }
+            });
+            if turn.is_none() {
+                return Ok((choosing.await?, None));
+            }
+            if let Some(open) = poll_immediate(&mut choosing).await {
+                return Ok((open?, turn));
+            }
+            // All who wait behind it need that chunk too, and must hear at the same time if there is none.
+            drop(turn);
+            choosing.await?;
         }
     }
 
@@ -443,6 +535,7 @@ impl ChunkWriter {
                 bytes: Cell::new(0),
                 ahead_target: Cell::new(1),
                 backoff_until: Cell::new(None),
+                window: Rc::default(),
             })
         });
         Rc::clone(pool)

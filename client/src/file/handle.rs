@@ -356,13 +356,7 @@ impl Handle {
             self.files.send_all();
         }
         let waiting = Arc::clone(&context.dirty_budget).acquire_many_owned(len);
-        context
-            .platform()
-            .clock()
-            .timeout(context.tree.timeout(), waiting)
-            .await
-            .map_err(|_| Errno::Io)?
-            .map_err(|_| Errno::Io)
+        context.tree.wait_behind_writes(waiting).await?.map_err(|_| Errno::Io)
     }
 
     async fn map(&self, offset: u64, len: u64) -> Result<(proto::tree::query::FileMap, u64)> {

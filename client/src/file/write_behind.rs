@@ -301,7 +301,7 @@ impl WriteBehind {
         }
         self.send();
         let waiting = self.wait_for(self.sent_count.get());
-        self.context.platform().clock().timeout(self.context.tree.timeout(), waiting).await.map_err(|_| Errno::Io)
+        self.context.tree.wait_behind_writes(waiting).await
     }
 
     pub fn is_gathering(&self) -> bool {

@@ -61,6 +61,7 @@ pub mod site;
 pub mod snapshot_request;
 pub mod space;
 pub mod tenant;
+pub mod traffic_class;
 pub mod trash;
 pub mod tree;
 mod typed_ids;

@@ -168,6 +168,12 @@ pub struct GrantRequest {
     pub sick: Vec<u64>,
     #[prost(enumeration = "StripeFallback", tag = "14")]
     pub stripe_fallback: i32,
+    /// The disks of `avoid` that may well answer the next call. They are left out only where the chunk is as safe without them.
+    #[prost(uint64, repeated, tag = "15")]
+    pub doubtful: Vec<u64>,
+    /// The writer's name in its heartbeats. A verdict on its own machine does not apply to its chunks.
+    #[prost(string, tag = "16")]
+    pub node: String,
 }
 
 /// What a writer wants if its stripes cannot be placed on healthy parts.

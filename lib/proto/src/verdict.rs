@@ -17,6 +17,20 @@ pub struct Measures {
     /// What the process was last told, so that a new leader need not find it out again.
     #[prost(message, optional, tag = "3")]
     pub verdicts: Option<OwnVerdicts>,
+    /// Absent from older nodes.
+    #[prost(message, optional, tag = "4")]
+    pub load: Option<Load>,
+}
+
+/// How busy a process and its machine were. Times that this can explain are no evidence of sickness.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct Load {
+    /// The longest time for which one of its reactors was late.
+    #[prost(uint64, tag = "1")]
+    pub lag_us: u64,
+    /// What the machine's link has carried for all programs, in its busier direction; 0 if that is not known.
+    #[prost(uint64, tag = "2")]
+    pub link_bytes_per_s: u64,
 }
 
 /// A time is absent if no such operation was completed.
@@ -39,13 +53,21 @@ pub struct DiskMeasure {
     /// Placements above this number were granted after its store started. If it is absent, the leader is asked for it.
     #[prost(uint64, optional, tag = "6")]
     pub placement_mark: Option<u64>,
+    /// The latency of the quickest read.
+    #[prost(uint64, optional, tag = "7")]
+    pub quickest_read_us: Option<u64>,
+    /// The most that the lag of the process can have added to the times of reads, and to those of flushes. Absent from older nodes.
+    #[prost(uint64, optional, tag = "8")]
+    pub read_lag_us: Option<u64>,
+    #[prost(uint64, optional, tag = "9")]
+    pub flush_lag_us: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct EchoResult {
     #[prost(string, tag = "1")]
     pub node: String,
-    /// The quickest round trip; absent if no answer came.
+    /// The quickest round trip, or the time so far if the first is still under way. Absent if no answer came.
     #[prost(uint64, optional, tag = "2")]
     pub round_trip_us: Option<u64>,
 }

@@ -95,7 +95,7 @@ pub enum CallError {
         /// What happened.
         why: String,
     },
-    /// No answer within the deadline. The request may or may not have been carried out.
+    /// The callee was to blame for the whole timeout, and has not answered. The request may or may not have been carried out.
     #[error("{address} did not answer within {after:?}")]
     TimedOut {
         /// The callee.

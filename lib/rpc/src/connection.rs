@@ -2,22 +2,24 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 
 use bytes::Bytes;
 use platform::Platform;
 use platform::clock::Instant;
 use platform::tasks::TaskHandle;
-use platform::tls::MutualTls;
 use proto::frame::FrameKind;
 use proto::roles::Roles;
 use proto::service::{AnswerMessage, RequestMessage};
+use proto::traffic_class::TrafficClass;
 use tokio::sync::{mpsc, oneshot};
+use tokio::task::coop::unconstrained;
 use types::ids::{ClusterId, RequestId, StoreId};
 
 use crate::call::Reply;
-use crate::handshake;
-use crate::wire::{Outgoing, WireError, read_frame, write_queued};
+use crate::handshake::Opened;
+use crate::socket::{Flow, Socket};
+use crate::wire::{Incoming, Outgoing, WireError};
 
 /// Requests that may wait for the socket.
 const QUEUE_MAX: usize = 1024;
@@ -28,17 +30,40 @@ pub(crate) struct Answered {
     pub incarnation: u64,
 }
 
-struct Waiting {
-    calls: RefCell<BTreeMap<u64, oneshot::Sender<Answered>>>,
+/// The calls that wait for their answers.
+pub(crate) struct Calls {
+    /// The stream closes as soon as both of its tasks have ended.
+    socket: Weak<Socket>,
+    waiting: RefCell<BTreeMap<u64, Waiting>>,
+    next_call: Cell<u64>,
     closed: Cell<bool>,
     /// When the last whole frame arrived.
     heard: Cell<Instant>,
+    last_answered: Cell<u64>,
+    highest_answered: Cell<u64>,
+}
+
+struct Waiting {
+    answer: oneshot::Sender<Answered>,
+    /// The offset in the stream at which its request ends, once it is being written.
+    request_end: Option<u64>,
+}
+
+/// How far a call and its connection have come.
+#[derive(Clone, Copy)]
+pub(crate) struct Progress {
+    pub class: TrafficClass,
+    pub flow: Flow,
+    /// The other machine has all of the request.
+    pub is_delivered: bool,
+    pub last_answered: u64,
+    pub highest_answered: u64,
+    pub next_call: u64,
 }
 
 pub(crate) struct Connection {
-    next_call: Cell<u64>,
     queue: mpsc::Sender<Outgoing>,
-    waiting: Rc<Waiting>,
+    calls: Rc<Calls>,
     cluster: ClusterId,
     peer: Roles,
     tasks: Vec<TaskHandle<()>>,
@@ -53,47 +78,34 @@ impl Drop for Connection {
 }
 
 impl Connection {
-    pub async fn open(
-        platform: &Platform,
-        address: &str,
-        cluster: ClusterId,
-        secret: &[u8],
-        tls: Option<&MutualTls>,
-    ) -> Result<Connection, WireError> {
-        let stream = platform.net().connect(address).await.map_err(|error| std::io::Error::other(error.to_string()))?;
-        let opened = handshake::open(stream, cluster, secret, tls, platform.random()).await?;
-        let (mut reader, mut writer) = tokio::io::split(opened.stream);
+    pub fn new(platform: &Platform, cluster: ClusterId, opened: Opened, class: TrafficClass) -> Connection {
+        let peer = opened.peer;
+        let socket = Rc::new(Socket::new(platform, cluster, opened, class));
         let clock = platform.clock().clone();
-        let waiting = Rc::new(Waiting {
-            calls: RefCell::new(BTreeMap::new()),
+        let calls = Rc::new(Calls {
+            socket: Rc::downgrade(&socket),
+            waiting: RefCell::default(),
+            next_call: Cell::new(1),
             closed: Cell::new(false),
             heard: Cell::new(clock.now()),
+            last_answered: Cell::new(0),
+            highest_answered: Cell::new(0),
         });
         let (queue, mut outgoing) = mpsc::channel::<Outgoing>(QUEUE_MAX);
-        let sender_waiting = Rc::clone(&waiting);
-        let send_key = opened.send;
+        let sender_socket = Rc::clone(&socket);
+        let sender_calls = Rc::clone(&calls);
         let sender = platform.tasks().spawn(async move {
-            if let Err(error) = write_queued(&mut writer, &mut outgoing, send_key.as_ref()).await {
+            let is_wanted = |call, end| sender_calls.begin_writing(call, end);
+            if let Err(error) = sender_socket.write_queued(&mut outgoing, is_wanted).await {
                 tracing::debug!(%error, "sending side of a connection ended");
             }
-            sender_waiting.close();
+            sender_calls.close();
         });
-        let receiver_waiting = Rc::clone(&waiting);
-        let receive_key = opened.receive;
+        let receiver_calls = Rc::clone(&calls);
         let receiver = platform.tasks().spawn(async move {
             loop {
-                match read_frame(&mut reader, cluster, receive_key.as_ref()).await {
-                    Ok(frame) if frame.header.kind == FrameKind::Answer => {
-                        receiver_waiting.heard.set(clock.now());
-                        let waiter = receiver_waiting.calls.borrow_mut().remove(&frame.header.call);
-                        let answer = proto::decode::<AnswerMessage>(&frame.message);
-                        if let (Some(waiter), Ok(AnswerMessage { body: Some(answer), incarnation })) = (waiter, answer)
-                        {
-                            // The send fails if the caller has stopped waiting, which is harmless.
-                            let _ =
-                                waiter.send(Answered { reply: Reply { answer, payload: frame.payload }, incarnation });
-                        }
-                    }
+                match socket.read_frame().await {
+                    Ok(frame) if frame.header.kind == FrameKind::Answer => receiver_calls.answer(frame, clock.now()),
                     Ok(_) => break,
                     Err(error) => {
                         tracing::debug!(%error, "receiving side of a connection ended");
@@ -101,20 +113,17 @@ impl Connection {
                     }
                 }
             }
-            receiver_waiting.close();
+            receiver_calls.close();
         });
-        Ok(Connection {
-            next_call: Cell::new(1),
-            queue,
-            waiting,
-            cluster,
-            peer: opened.peer,
-            tasks: vec![sender, receiver],
-        })
+        Connection { queue, calls, cluster, peer, tasks: vec![sender, receiver] }
     }
 
     pub fn is_closed(&self) -> bool {
-        self.waiting.closed.get()
+        self.calls.closed.get()
+    }
+
+    pub fn local_addr(&self) -> Option<String> {
+        Some(self.calls.socket.upgrade()?.local_addr())
     }
 
     /// The peer's roles, by its certificate.
@@ -124,15 +133,16 @@ impl Connection {
 
     /// When the last answer arrived, or when it was opened.
     pub fn heard(&self) -> Instant {
-        self.waiting.heard.get()
+        self.calls.heard.get()
     }
 
     /// Gives the connection up; calls in flight fail, the next call opens another one.
     pub fn close(&self) {
-        self.waiting.close();
+        self.calls.close();
     }
 
-    /// Sends a request; the receiver yields the answer, or an error when the connection broke.
+    /// Sends a request, tells `on_begin` its number, and waits for the answer. It fails if the connection breaks. A request whose
+    /// caller stops waiting before it is written is never sent.
     pub async fn send(
         &self,
         store: StoreId,
@@ -140,15 +150,17 @@ impl Connection {
         deadline_ms: u32,
         message: &RequestMessage,
         payload: Bytes,
+        on_begin: impl FnOnce(&Rc<Calls>, u64),
     ) -> Result<Answered, WireError> {
-        let call = self.next_call.get();
-        self.next_call.set(call + 1);
-        let (sender, receiver) = oneshot::channel();
+        let call = self.calls.next_call.get();
+        self.calls.next_call.set(call + 1);
+        let (answer, answered) = oneshot::channel();
         if self.is_closed() {
             return Err(WireError::Closed);
         }
-        self.waiting.calls.borrow_mut().insert(call, sender);
-        let forget = Forget { waiting: &self.waiting, call };
+        self.calls.waiting.borrow_mut().insert(call, Waiting { answer, request_end: None });
+        let forget = Forget { calls: &self.calls, call };
+        on_begin(&self.calls, call);
         let frame = Outgoing {
             kind: FrameKind::Request,
             cluster: self.cluster,
@@ -159,28 +171,62 @@ impl Connection {
             message: proto::encode(message),
             payload,
         };
-        self.queue.send(frame).await.map_err(|_| WireError::Closed)?;
-        let reply = receiver.await.map_err(|_| WireError::Closed);
+        // If the runtime made this task yield here, a later call could pass it.
+        unconstrained(self.queue.send(frame)).await.map_err(|_| WireError::Closed)?;
+        let reply = answered.await.map_err(|_| WireError::Closed);
         drop(forget);
         reply
     }
 }
 
-impl Waiting {
+impl Calls {
+    /// `None` if the call has ended.
+    pub fn progress(&self, call: u64) -> Option<Progress> {
+        let request_end = self.waiting.borrow().get(&call)?.request_end;
+        let socket = self.socket.upgrade()?;
+        let flow = socket.flow();
+        Some(Progress {
+            class: socket.class.get(),
+            flow,
+            is_delivered: request_end.is_some_and(|end| end <= flow.delivered_bytes),
+            last_answered: self.last_answered.get(),
+            highest_answered: self.highest_answered.get(),
+            next_call: self.next_call.get(),
+        })
+    }
+
+    /// Returns false if the caller has left.
+    fn begin_writing(&self, call: u64, end: u64) -> bool {
+        self.waiting.borrow_mut().get_mut(&call).map(|waiting| waiting.request_end = Some(end)).is_some()
+    }
+
+    fn answer(&self, frame: Incoming, now: Instant) {
+        let call = frame.header.call;
+        self.heard.set(now);
+        self.last_answered.set(call);
+        self.highest_answered.update(|highest| highest.max(call));
+        let waiting = self.waiting.borrow_mut().remove(&call);
+        let answer = proto::decode::<AnswerMessage>(&frame.message);
+        if let (Some(waiting), Ok(AnswerMessage { body: Some(answer), incarnation })) = (waiting, answer) {
+            // The send fails if the caller has stopped waiting, which is harmless.
+            let _ = waiting.answer.send(Answered { reply: Reply { answer, payload: frame.payload }, incarnation });
+        }
+    }
+
     fn close(&self) {
         self.closed.set(true);
-        self.calls.borrow_mut().clear();
+        self.waiting.borrow_mut().clear();
     }
 }
 
 /// Takes a call out of the table when its caller stops waiting.
 struct Forget<'a> {
-    waiting: &'a Waiting,
+    calls: &'a Calls,
     call: u64,
 }
 
 impl Drop for Forget<'_> {
     fn drop(&mut self) {
-        self.waiting.calls.borrow_mut().remove(&self.call);
+        self.calls.waiting.borrow_mut().remove(&self.call);
     }
 }

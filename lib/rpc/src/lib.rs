@@ -8,7 +8,8 @@
 //! Invariants: a request carries cluster, target store, request id and what is left of its deadline; every frame is
 //! checked by CRC and by a mac under a key both ends derived from the cluster secret; a receiver bounds every length
 //! before it allocates and holds at most its memory budget; an answer that comes late or twice is dropped. Retrying is
-//! the caller's decision, by the class of the failure.
+//! the caller's decision, by the class of the failure. Calls of different traffic classes never share a connection, and a timeout counts
+//! only the time for which the peer is to blame (`watch`).
 
 pub mod budget;
 pub mod call;
@@ -16,7 +17,10 @@ mod connection;
 pub mod follower_terms;
 mod handshake;
 pub mod incarnation;
+mod links;
 pub mod peers;
 pub mod request;
 pub mod server;
+mod socket;
+pub mod watch;
 mod wire;

@@ -2,13 +2,14 @@
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
 use platform::Platform;
-use platform::clock::Instant;
+use platform::clock::Elapsed;
 use platform::injected::InjectedBug;
 use platform::reactor::remote::Remote;
 use platform::shared::Shared;
@@ -16,21 +17,16 @@ use platform::spans::CallSpan;
 use platform::tls::MutualTls;
 use proto::roles::Roles;
 use proto::service::{Answer, Request, RequestMessage};
+use proto::traffic_class::TrafficClass;
 use types::ids::{ClusterId, RequestId, StoreId};
 
 use crate::call::{Call, CallError, Handler, Reply, run};
-use crate::connection::{Answered, Connection};
+use crate::connection::Answered;
 use crate::follower_terms::FollowerTerms;
 use crate::incarnation::{Incarnation, superseded};
+use crate::links::{Links, Opener};
 use crate::request;
-
-/// The longest wait for a connection.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// After a failed connect the address is not tried again for this long.
-const CONNECT_PAUSE: Duration = Duration::from_millis(200);
-/// A connection that has been silent for this long, and all through a call that timed out, is
-/// given up: its other end may be gone without a word, or wait for the rest of a damaged frame.
-const SILENCE_MAX: Duration = Duration::from_secs(1);
+use crate::watch::{Queueing, Watch};
 
 /// The machine part of an address `HOST:PORT#REPLICA` (16 hex digits; one process may hold several
 /// replicas), and the replica, 0 = none.
@@ -47,17 +43,24 @@ const SLOW: Duration = Duration::from_secs(1);
 /// Which reactor of this process serves which address.
 type Routes = Shared<BTreeMap<String, Remote<Handler>>>;
 
-enum Link {
-    /// An open connection, with the generation of certificates under which it was opened.
-    Open(Rc<Connection>, u64),
-    Opening(Rc<tokio::sync::Notify>),
-    Failed(Instant, String),
+/// A call as its caller states it.
+pub struct Outbound<'a> {
+    pub address: &'a str,
+    pub store: StoreId,
+    pub request: RequestId,
+    pub body: Request,
+    pub payload: Bytes,
+    /// It fails when the callee is to blame for this long; see [`Watch`].
+    pub timeout: Duration,
+    pub class: TrafficClass,
+    /// A watch of the caller's, beside that of the timeout.
+    pub watch: Option<&'a Watch>,
 }
 
 struct PeersState {
     platform: Platform,
     cluster: Cell<ClusterId>,
-    secret: RefCell<Vec<u8>>,
+    secret: Vec<u8>,
     tls: Option<MutualTls>,
     incarnation: Incarnation,
     follower_terms: OnceCell<FollowerTerms>,
@@ -65,7 +68,8 @@ struct PeersState {
     /// Present once the process has several reactors.
     routes: OnceCell<Routes>,
     redirect: RefCell<Option<Rc<str>>>,
-    links: RefCell<BTreeMap<String, Link>>,
+    links: Links,
+    queueing: Rc<Queueing>,
     next_request: Cell<u64>,
 }
 
@@ -117,23 +121,17 @@ impl Peers {
         Peers(Rc::new(PeersState {
             platform,
             cluster: Cell::new(cluster),
-            secret: RefCell::new(secret),
+            secret,
             tls,
             incarnation,
             follower_terms: OnceCell::new(),
             local: RefCell::new(BTreeMap::new()),
             routes: OnceCell::new(),
             redirect: RefCell::new(None),
-            links: RefCell::new(BTreeMap::new()),
+            links: Links::default(),
+            queueing: Rc::default(),
             next_request: Cell::new(first),
         }))
-    }
-
-    /// A caller with the same credentials and with connections of its own, whose calls do not queue behind those of this one.
-    #[must_use]
-    pub fn with_own_connections(&self) -> Peers {
-        let PeersState { platform, tls, incarnation, .. } = &*self.0;
-        Peers::in_incarnation(platform.clone(), self.cluster(), self.secret(), tls.clone(), incarnation.clone())
     }
 
     /// The platform this process runs on.
@@ -147,7 +145,7 @@ impl Peers {
     }
 
     pub fn secret(&self) -> Vec<u8> {
-        self.0.secret.borrow().clone()
+        self.0.secret.clone()
     }
 
     pub fn incarnation(&self) -> &Incarnation {
@@ -232,84 +230,98 @@ impl Peers {
         RequestId(id)
     }
 
-    /// Calls `address` and waits for the answer at most `timeout`.
+    /// A watch for calls that name it in their [`Outbound`].
+    pub fn watch(&self) -> Watch {
+        Watch::new(&self.0.platform, &self.0.queueing)
+    }
+
+    /// Runs `future`, but drops it `limit` after this reactor was last seen to wait for its own link, or after now if that is later.
+    /// It is for a wait behind writes that a full link may hold up for any time.
+    pub async fn timeout_after_sending<F: Future>(&self, limit: Duration, future: F) -> Result<F::Output, Elapsed> {
+        let clock = self.0.platform.clock();
+        let mut future = pin!(future);
+        let mut left = limit;
+        loop {
+            if let Ok(output) = clock.timeout(left, &mut future).await {
+                return Ok(output);
+            }
+            let end = self.0.queueing.last_sending().map(|last| last + limit).filter(|end| *end > clock.now());
+            left = end.ok_or(Elapsed(limit))?.saturating_since(clock.now());
+        }
+    }
+
+    /// Calls `address` in the request's usual traffic class, and waits for the answer until the callee is to blame for `timeout`.
     ///
     /// # Errors
     /// See [`CallError`]; a refusal of the other side is an error too.
-    #[boxed(?Send)]
-    pub async fn call(
-        &self,
-        address: &str,
+    pub fn call<'a>(
+        &'a self,
+        address: &'a str,
         store: StoreId,
         request: RequestId,
         body: Request,
         payload: Bytes,
         timeout: Duration,
-    ) -> Result<Reply, CallError> {
-        let clock = self.0.platform.clock();
-        let started = clock.now();
-        let redirect = self.0.redirect.borrow().clone();
-        let address = redirect.as_deref().unwrap_or(address);
-        let name = body.name();
-        let work = self.dispatch(address, store, request, body, payload, timeout);
-        let outcome = clock.timeout(timeout, work).await;
-        self.0.platform.call_spans().record(request, || CallSpan {
-            name,
-            address: address.to_owned(),
-            during: started..clock.now(),
-            failed: !matches!(&outcome, Ok(Ok(reply)) if !matches!(reply.answer, Answer::Failed(_))),
-        });
-        let reply = match outcome {
-            Ok(reply) => reply?,
-            Err(_) => {
-                self.close_if_silent(address, started);
-                return Err(CallError::TimedOut { address: address.to_owned(), after: timeout });
+    ) -> LocalBoxFuture<'a, Result<Reply, CallError>> {
+        let class = body.traffic_class(payload.len());
+        self.send(Outbound { address, store, request, body, payload, timeout, class, watch: None })
+    }
+
+    /// Like [`Peers::call`], in a traffic class and under a watch of the caller's choice.
+    pub fn send<'a>(&'a self, call: Outbound<'a>) -> LocalBoxFuture<'a, Result<Reply, CallError>> {
+        Box::pin(async move {
+            let Outbound { request, timeout, class, .. } = call;
+            let clock = self.0.platform.clock();
+            let started = clock.now();
+            let redirect = self.0.redirect.borrow().clone();
+            let address = redirect.as_deref().unwrap_or(call.address);
+            let name = call.body.name();
+            let watch = self.watch();
+            let work = pin!(self.dispatch(Outbound { address, ..call }, &watch));
+            let outcome = watch.timeout(timeout, work).await;
+            self.0.platform.call_spans().record(request, || CallSpan {
+                name,
+                address: address.to_owned(),
+                during: started..clock.now(),
+                failed: !matches!(&outcome, Ok(Ok(reply)) if !matches!(reply.answer, Answer::Failed(_))),
+            });
+            let reply = match outcome {
+                Ok(reply) => reply?,
+                Err(_) => {
+                    self.0.links.close_if_silent(split_address(address).0, class, started, clock.now());
+                    return Err(CallError::TimedOut { address: address.to_owned(), after: timeout });
+                }
+            };
+            match reply.answer {
+                Answer::Failed(failure) => Err(CallError::Refused(failure)),
+                _ => Ok(reply),
             }
-        };
-        match reply.answer {
-            Answer::Failed(failure) => Err(CallError::Refused(failure)),
-            _ => Ok(reply),
-        }
+        })
     }
 
-    /// Closes the idle connections to all other addresses.
-    pub fn keep_connections(&self, is_kept: impl Fn(&str) -> bool) {
-        self.0.links.borrow_mut().retain(|address, link| match link {
-            Link::Open(connection, _) if !is_kept(address) && Rc::strong_count(connection) == 1 => {
-                connection.close();
-                false
-            }
-            _ => true,
-        });
+    /// Closes the idle connections of a traffic class to all other addresses.
+    pub fn keep_connections(&self, class: TrafficClass, is_kept: impl Fn(&str) -> bool) {
+        self.0.links.keep(class, is_kept);
     }
 
-    fn close_if_silent(&self, address: &str, since: Instant) {
-        let links = self.0.links.borrow();
-        let Some(Link::Open(connection, _)) = links.get(split_address(address).0) else { return };
-        let heard = connection.heard();
-        if heard < since && self.0.platform.clock().now().saturating_since(heard) >= SILENCE_MAX {
-            tracing::debug!(address, "connection is silent and is given up");
-            connection.close();
-        }
+    /// The address of this machine's end of some connection of a traffic class.
+    pub fn local_addr(&self, class: TrafficClass) -> Option<String> {
+        self.0.links.local_addr(class)
     }
 
-    async fn dispatch(
-        &self,
-        address: &str,
-        store: StoreId,
-        request: RequestId,
-        body: Request,
-        payload: Bytes,
-        timeout: Duration,
-    ) -> Result<Reply, CallError> {
+    async fn dispatch(&self, call: Outbound<'_>, watch: &Watch) -> Result<Reply, CallError> {
+        let Outbound { address, store, request, timeout, .. } = call;
         if self.0.incarnation.superseded_by().is_some() {
             return Err(CallError::Refused(superseded()));
         }
-        if let Some(handler) = self.local_handler(address) {
+        let for_handler = |Outbound { body, payload, .. }: Outbound<'_>| {
             let deadline = self.0.platform.clock().now() + timeout;
+            Call { store, request, deadline, roles: Roles::ALL, body, payload }
+        };
+        if let Some(handler) = self.local_handler(address) {
             // Run as a task, so that a cancelled caller does not abort the handler halfway, just as with a remote call.
             let clock = self.0.platform.clock().clone();
-            let call = Call { store, request, deadline, roles: Roles::ALL, body, payload };
+            let call = for_handler(call);
             let task = self.0.platform.tasks().spawn(async move { run(clock, SLOW, &handler, call).await });
             return task.await.map_err(|_| CallError::Unreachable {
                 address: address.to_owned(),
@@ -317,34 +329,24 @@ impl Peers {
             });
         }
         if let Some(handler) = self.0.routes.get().and_then(|routes| routes.lock().get(address).cloned()) {
-            let call = Call {
-                store,
-                request,
-                deadline: self.0.platform.clock().now() + timeout,
-                roles: Roles::ALL,
-                body,
-                payload,
-            };
+            let call = for_handler(call);
             let reply = Box::pin(handler.call(&self.0.platform, |handler| handler(call))).await;
             return reply
                 .map_err(|ended| CallError::Unreachable { address: address.to_owned(), why: ended.to_string() });
         }
-        Box::pin(self.send_away(address, store, request, body, payload, timeout)).await
+        Box::pin(self.send_away(call, watch)).await
     }
 
-    async fn send_away(
-        &self,
-        address: &str,
-        store: StoreId,
-        request: RequestId,
-        body: Request,
-        payload: Bytes,
-        timeout: Duration,
-    ) -> Result<Reply, CallError> {
+    async fn send_away(&self, call: Outbound<'_>, timeout_watch: &Watch) -> Result<Reply, CallError> {
+        let Outbound { address, store, request, body, payload, timeout, class, watch } = call;
         let unreachable = |why: String| CallError::Unreachable { address: address.to_owned(), why };
         let (machine, replica) = split_address(address);
         let store = if store.0 == 0 { StoreId(replica) } else { store };
-        let connection = self.link(machine).await.map_err(unreachable)?;
+        let opener =
+            Opener { platform: &self.0.platform, cluster: self.cluster(), secret: &self.0.secret, tls: self.tls() };
+        // A store answers no append before those ahead of it have crossed the link.
+        let in_order = matches!(body, Request::Append(_));
+        let connection = self.0.links.connection(machine, class, in_order, opener).await.map_err(unreachable)?;
         if !connection.peer().meets(body.servers()) {
             return Err(unreachable(format!(
                 "its certificate holds {}, which does not answer {}",
@@ -356,7 +358,9 @@ impl Peers {
         let ignores_incarnation = body.ignores_incarnation();
         let message = RequestMessage { body: Some(body), incarnation: own };
         let deadline_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
-        let sent = connection.send(store, request, deadline_ms, &message, payload).await;
+        let on_begin =
+            |calls: &_, call| watch.into_iter().chain([timeout_watch]).for_each(|watch| watch.add(calls, call));
+        let sent = connection.send(store, request, deadline_ms, &message, payload, on_begin).await;
         let Answered { reply, incarnation } = sent.map_err(|error| unreachable(error.to_string()))?;
         if ignores_incarnation || incarnation == own || self.0.platform.injected(InjectedBug::IncarnationIgnored) {
             return Ok(reply);
@@ -366,58 +370,6 @@ impl Peers {
         }
         self.0.incarnation.hear(incarnation);
         Err(CallError::Refused(superseded()))
-    }
-
-    async fn link(&self, address: &str) -> Result<Rc<Connection>, String> {
-        loop {
-            let wait = {
-                let mut links = self.0.links.borrow_mut();
-                match links.get(address) {
-                    // A connection that was opened under older certificates is not reused. It ends when its calls in
-                    // flight do.
-                    Some(Link::Open(connection, generation))
-                        if !connection.is_closed() && *generation == self.generation() =>
-                    {
-                        return Ok(Rc::clone(connection));
-                    }
-                    Some(Link::Opening(notify)) => Some(Rc::clone(notify)),
-                    Some(Link::Failed(until, why)) if *until > self.0.platform.clock().now() => return Err(why.clone()),
-                    _ => {
-                        links.insert(address.to_owned(), Link::Opening(Rc::new(tokio::sync::Notify::new())));
-                        None
-                    }
-                }
-            };
-            if let Some(notify) = wait {
-                notify.notified().await;
-                continue;
-            }
-            // The opening runs as a task of its own: a caller that gives up must not leave the other callers waiting.
-            let this = self.clone();
-            let target = address.to_owned();
-            let opening = self.0.platform.tasks().spawn(async move { this.open(&target).await });
-            // A cancelled task means the process is going down.
-            let _ = opening.await;
-        }
-    }
-
-    fn generation(&self) -> u64 {
-        self.0.tls.as_ref().map_or(0, MutualTls::generation)
-    }
-
-    async fn open(&self, address: &str) {
-        let secret = self.secret();
-        let generation = self.generation();
-        let work = Connection::open(&self.0.platform, address, self.cluster(), &secret, self.0.tls.as_ref());
-        let result = match self.0.platform.clock().timeout(CONNECT_TIMEOUT, work).await {
-            Ok(Ok(connection)) => Link::Open(Rc::new(connection), generation),
-            Ok(Err(error)) => Link::Failed(self.0.platform.clock().now() + CONNECT_PAUSE, error.to_string()),
-            Err(_) => Link::Failed(self.0.platform.clock().now() + CONNECT_PAUSE, "connecting timed out".to_owned()),
-        };
-        let before = self.0.links.borrow_mut().insert(address.to_owned(), result);
-        if let Some(Link::Opening(notify)) = before {
-            notify.notify_waiters();
-        }
     }
 }
 

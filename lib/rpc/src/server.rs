@@ -16,6 +16,7 @@ use platform::tls::{MutualTls, Shown};
 use proto::frame::FrameKind;
 use proto::roles::Roles;
 use proto::service::{Answer, AnswerMessage, RequestMessage, class, code};
+use proto::traffic_class::TrafficClass;
 use tokio::sync::mpsc;
 use types::ids::{ClusterId, RequestId, StoreId};
 
@@ -23,7 +24,8 @@ use crate::budget::Budget;
 use crate::call::{Call, Handler, Reply, run};
 use crate::handshake;
 use crate::incarnation::{Incarnation, superseded};
-use crate::wire::{Incoming, Outgoing, WireError, read_frame, write_queued};
+use crate::socket::Socket;
+use crate::wire::{Incoming, Outgoing, WireError};
 
 /// Settings of a serving side.
 #[derive(Clone)]
@@ -127,18 +129,18 @@ async fn connection(
         .await
         .map_err(|_| WireError::Handshake("took too long"))??;
     let shown = Shown::on(&opened.stream);
-    let (mut reader, mut writer) = tokio::io::split(opened.stream);
     let (queue, mut outgoing) = mpsc::channel::<Outgoing>(QUEUE_MAX);
-    let send_key = opened.send;
     let peer = opened.peer;
+    let socket = Rc::new(Socket::new(&platform, config.cluster, opened, TrafficClass::Metadata));
     let generation = || config.tls.as_ref().map_or(0, MutualTls::generation);
     let mut looked = (platform.clock().now(), generation());
+    let sender_socket = Rc::clone(&socket);
     let sender = platform.tasks().spawn(async move {
         // The receiving side notices a broken connection too.
-        let _ = write_queued(&mut writer, &mut outgoing, send_key.as_ref()).await;
+        let _ = sender_socket.write_queued(&mut outgoing, |_, _| true).await;
     });
     let result = loop {
-        let frame = match read_frame(&mut reader, config.cluster, opened.receive.as_ref()).await {
+        let frame = match socket.read_frame().await {
             Ok(frame) if frame.header.kind == FrameKind::Request => frame,
             Ok(_) => break Err(WireError::Handshake("not a request")),
             Err(error) => break Err(error),
@@ -156,12 +158,13 @@ async fn connection(
         let config = config.clone();
         let handler = Rc::clone(&handler);
         let queue = queue.clone();
+        let socket = Rc::clone(&socket);
         platform.tasks().spawn(async move {
             let call = frame.header.call;
             let request = frame.header.request;
             let cluster = config.cluster;
             let incarnation = config.incarnation.own();
-            let reply = answer(&platform_of_task, config, handler, frame, peer).await;
+            let reply = answer(&platform_of_task, config, handler, frame, peer, &socket).await;
             // The connection may be closed by now.
             let _ = queue.send(outgoing_answer(cluster, incarnation, call, request, reply)).await;
         });
@@ -173,7 +176,14 @@ async fn connection(
     result
 }
 
-async fn answer(platform: &Platform, config: ServerConfig, handler: Handler, frame: Incoming, peer: Roles) -> Reply {
+async fn answer(
+    platform: &Platform,
+    config: ServerConfig,
+    handler: Handler,
+    frame: Incoming,
+    peer: Roles,
+    socket: &Socket,
+) -> Reply {
     let Some(_share) = config.budget.take(frame.payload.len()) else {
         return Reply::failed(class::RETRY, code::BUSY, "memory budget of the process is used up");
     };
@@ -184,6 +194,7 @@ async fn answer(platform: &Platform, config: ServerConfig, handler: Handler, fra
         }
         Err(error) => return Reply::failed(class::GIVE_UP, code::BAD_REQUEST, error.to_string()),
     };
+    socket.class.set(body.traffic_class(frame.payload.len()));
     if !peer.meets(body.callers()) {
         let text = format!("the caller's certificate holds {peer}, which may not send {}", body.name());
         tracing::warn!(request = %frame.header.request, "{text}");

@@ -63,29 +63,51 @@ pub(crate) async fn write_frame<W: AsyncWrite + Unpin>(
     frame: Outgoing,
     mac: Option<&FrameMac>,
 ) -> Result<(), WireError> {
-    let mut gathered = Vec::new();
-    let payload = encode(frame, mac, &mut gathered);
-    write(stream, gathered, payload).await
+    let mut gathered = Gathered::default();
+    gathered.payload = encode(frame, mac, &mut gathered.copied);
+    gathered.write(stream).await
 }
 
-/// Writes what is queued until the queue closes. Frames that wait at the same moment share a write; a lone one never waits.
-pub(crate) async fn write_queued<W: AsyncWrite + Unpin>(
-    stream: &mut W,
-    queue: &mut mpsc::Receiver<Outgoing>,
-    mac: Option<&FrameMac>,
-) -> Result<(), WireError> {
-    while let Some(first) = queue.recv().await {
-        let mut gathered = Vec::new();
-        let mut payload = encode(first, mac, &mut gathered);
-        while payload.is_empty()
-            && gathered.len() < GATHERED_MAX
-            && let Ok(next) = queue.try_recv()
-        {
-            payload = encode(next, mac, &mut gathered);
+/// The frames of one write.
+#[derive(Default)]
+pub(crate) struct Gathered {
+    copied: Vec<u8>,
+    /// That of the last frame, if it is too large to be copied.
+    payload: Bytes,
+}
+
+impl Gathered {
+    /// Frames that wait at the same moment share a write; a lone one never waits. `is_wanted` hears of each frame's call and of
+    /// the offset in the write at which the frame would end, and may leave it out.
+    pub fn from(
+        first: Outgoing,
+        queue: &mut mpsc::Receiver<Outgoing>,
+        mac: Option<&FrameMac>,
+        is_wanted: impl Fn(u64, u64) -> bool,
+    ) -> Gathered {
+        let mut gathered = Gathered::default();
+        for frame in std::iter::once(first).chain(std::iter::from_fn(|| queue.try_recv().ok())) {
+            let end = gathered.len() + HEADER_LEN + frame.message.len() + frame.payload.len();
+            if is_wanted(frame.call, end as u64) {
+                gathered.payload = encode(frame, mac, &mut gathered.copied);
+            }
+            if !gathered.payload.is_empty() || gathered.len() >= GATHERED_MAX {
+                break;
+            }
         }
-        write(stream, gathered, payload).await?;
+        gathered
     }
-    Ok(())
+
+    pub fn len(&self) -> usize {
+        self.copied.len() + self.payload.len()
+    }
+
+    pub async fn write<W: AsyncWrite + Unpin>(self, stream: &mut W) -> Result<(), WireError> {
+        stream.write_all_buf(&mut bytes::Buf::chain(self.copied.as_slice(), self.payload)).await?;
+        // Flush, because TLS may have buffered part of the write.
+        stream.flush().await?;
+        Ok(())
+    }
 }
 
 /// Appends a frame to `out`. Returns its payload if that is too large to be copied: it must be written next.
@@ -117,11 +139,16 @@ fn encode(frame: Outgoing, mac: Option<&FrameMac>, out: &mut Vec<u8>) -> Bytes {
     left
 }
 
-async fn write<W: AsyncWrite + Unpin>(stream: &mut W, gathered: Vec<u8>, payload: Bytes) -> Result<(), WireError> {
-    stream.write_all_buf(&mut bytes::Buf::chain(gathered.as_slice(), payload)).await?;
-    // Flush, because TLS may have buffered part of the write.
-    stream.flush().await?;
-    Ok(())
+/// The beginning of a frame. Its checksum is verified with the rest.
+pub(crate) struct Head {
+    bytes: [u8; HEADER_LEN],
+    header: FrameHeader,
+}
+
+impl Head {
+    pub fn payload_len(&self) -> usize {
+        self.header.payload_len as usize
+    }
 }
 
 pub(crate) async fn read_frame<R: AsyncRead + Unpin>(
@@ -129,6 +156,11 @@ pub(crate) async fn read_frame<R: AsyncRead + Unpin>(
     cluster: ClusterId,
     mac: Option<&FrameMac>,
 ) -> Result<Incoming, WireError> {
+    let head = read_head(stream, cluster).await?;
+    read_rest(stream, head, mac).await
+}
+
+pub(crate) async fn read_head<R: AsyncRead + Unpin>(stream: &mut R, cluster: ClusterId) -> Result<Head, WireError> {
     let mut head = [0u8; HEADER_LEN];
     match stream.read_exact(&mut head).await {
         Ok(_) => {}
@@ -139,6 +171,14 @@ pub(crate) async fn read_frame<R: AsyncRead + Unpin>(
     if header.cluster != cluster {
         return Err(WireError::Cluster(header.cluster));
     }
+    Ok(Head { bytes: head, header })
+}
+
+pub(crate) async fn read_rest<R: AsyncRead + Unpin>(
+    stream: &mut R,
+    Head { bytes: head, header }: Head,
+    mac: Option<&FrameMac>,
+) -> Result<Incoming, WireError> {
     let mut message = vec![0; header.message_len as usize];
     stream.read_exact(&mut message).await?;
     let mut payload = Bytes::new();
@@ -204,8 +244,8 @@ mod tests {
     }
 
     #[test]
-    fn frames_that_wait_together_share_bounded_writes_and_keep_their_order() {
-        let lens = [0, 100, COPY_MAX + 1, COPY_MAX, COPY_MAX, COPY_MAX, 5, 0];
+    fn wanted_frames_that_wait_together_share_bounded_writes_and_keep_their_order() {
+        let lens = [0, 100, COPY_MAX + 1, COPY_MAX, COPY_MAX, COPY_MAX, 5, COPY_MAX + 1, 0];
         let (queue, mut queued) = mpsc::channel(lens.len());
         for (call, len) in (0..).zip(lens) {
             let frame = Outgoing {
@@ -222,7 +262,10 @@ mod tests {
         }
         drop(queue);
         let mut writes = Writes::default();
-        write_queued(&mut writes, &mut queued, None).now_or_never().expect("nothing waits").expect("written");
+        while let Ok(first) = queued.try_recv() {
+            let gathered = Gathered::from(first, &mut queued, None, |call, _| call != 7);
+            gathered.write(&mut writes).now_or_never().expect("nothing waits").expect("written");
+        }
         let calls_of = |mut write: &[u8]| {
             let mut calls = Vec::new();
             while let Some(Ok(frame)) = read_frame(&mut write, ClusterId(1), None).now_or_never() {
@@ -233,6 +276,6 @@ mod tests {
             calls
         };
         let calls: Vec<Vec<u64>> = writes.0.iter().map(|write| calls_of(write)).collect();
-        assert_eq!(calls, [vec![0, 1, 2], vec![3, 4, 5], vec![6, 7]]);
+        assert_eq!(calls, [vec![0, 1, 2], vec![3, 4, 5], vec![6, 8]]);
     }
 }

@@ -9,13 +9,14 @@ use std::time::Duration;
 use platform::clock::Instant;
 use platform::injected::InjectedBug;
 use proto::meta::PlannedChunk;
+use proto::plans::GrantRequest;
 use proto::rows::{ClusterRow, SPACE_MIN};
 use proto::service::{class, code};
 use types::redundancy::Redundancy;
 
 use super::context::Context;
 use super::error::MetaServerError;
-use super::placement::around_sick::Detour;
+use super::placement::around_sick::{Detour, Unwell};
 use super::placement::capacity::{self, JobRoom, RoomPreference};
 use super::placement::disk_table::DiskTable;
 use super::placement::disk_view::DiskView;
@@ -126,17 +127,19 @@ impl Allocator {
         Ok(pool)
     }
 
-    /// See [`DiskView::around_sick`]. The disks that are slow for every writer are added to `sick`.
+    /// See [`DiskView::around_sick`]. The disks that have a verdict are added to those that the writer calls sick.
     pub(crate) fn around_sick(
         &self,
         wanted: &Requirements<'_>,
-        mut sick: Vec<u64>,
+        ask: &GrantRequest,
         accepts_copies: bool,
     ) -> Result<Detour, MetaServerError> {
-        let judged = Vec::from_iter(self.context.verdicts().slow_disks().iter().copied());
-        sick.extend(&judged);
         let table = self.context.disk_table()?;
-        Ok(self.view(&table, &self.context.liveness_of_term()).around_sick(wanted, &sick, &judged, accepts_copies))
+        let judged = self.context.verdicts().slow_disks_for(&ask.node, &table);
+        let trusts_doubts = self.context.platform.injected(InjectedBug::GrantCrowdsOneMachine);
+        let doubtful = if trusts_doubts { &[][..] } else { &ask.doubtful };
+        let unwell = Unwell { sick: &[&ask.sick[..], &judged].concat(), judged: &judged, doubtful };
+        Ok(self.view(&table, &self.context.liveness_of_term()).around_sick(wanted, &unwell, accepts_copies))
     }
 
     /// Disks for `count` new chunks.

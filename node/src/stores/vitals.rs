@@ -10,8 +10,10 @@ use chunkserver::store::status::StoreStatus;
 use client::meta::{MetaClient, MetaError};
 use platform::clock::Instant;
 use platform::disk::activity::Period;
+use platform::injected::InjectedBug;
+use platform::lag::Lag;
 use proto::plans::{DiskReport, Heartbeat, HeartbeatAck};
-use proto::verdict::{DiskMeasure, Measures};
+use proto::verdict::{DiskMeasure, Load, Measures};
 use types::ids::{PlacementId, StoreId};
 
 use super::echoes::Echoes;
@@ -49,6 +51,7 @@ pub struct Vitals {
 
 impl Vitals {
     pub fn new(meta: MetaClient, service: ChunkService) -> Vitals {
+        meta.platform().watch_lag();
         Vitals {
             meta,
             service,
@@ -69,6 +72,9 @@ impl Vitals {
         let is_period_valid = is_recent(self.last_began.replace(Some(now)));
         let is_awake = is_recent(self.last_ended.get());
         let starting = self.service.starting(now);
+        let ignores_load = self.meta.platform().injected(InjectedBug::OwnQueueBlamesPeer);
+        let lag =
+            Some(self.meta.platform().meters().lag.take_period(now)).filter(|_| !ignores_load).unwrap_or_default();
         let mut beat = Heartbeat::default();
         let mut measures = Measures::default();
         let mut unmarked = Vec::new();
@@ -80,7 +86,7 @@ impl Vitals {
                 self.service.start_probe(disk.store);
             }
             let is_stalled = status.activity.hangs(now);
-            let measure = measure_of(disk, status, if is_period_valid { period } else { Period::default() });
+            let measure = measure_of(disk, status, if is_period_valid { period } else { Period::default() }, lag);
             measures.disks.push(DiskMeasure { is_hanging: is_stalled && is_awake, ..measure });
             beat.disks.extend((status.is_current(now) && !is_stalled).then(|| report_of(disk, status, level)));
             unmarked.extend(status.placement_mark.is_none().then_some(disk.store));
@@ -89,6 +95,11 @@ impl Vitals {
         self.scarce_rooms.set(rooms.filter(|(_, room)| *room < SCARCE_ROOM_BYTES).collect());
         let echoes = self.echoes.get().map(|echoes| echoes.take_results());
         measures.echoes = echoes.filter(|_| is_period_valid).unwrap_or_default();
+        let link_bytes_per_s = match self.echoes.get().filter(|_| !ignores_load) {
+            Some(echoes) => echoes.link_bytes_per_s().await,
+            None => 0,
+        };
+        measures.load = Some(Load { lag_us: lag.worst.as_micros() as u64, link_bytes_per_s });
         measures.verdicts = self.meta.sick_parts().map(|parts| parts.own.clone());
         let answer = self.meta.send_heartbeat(Heartbeat { measures: Some(Box::new(measures)), ..beat }).await;
         self.last_ended.set(Some(clock.now()));
@@ -167,13 +178,17 @@ fn report_of(disk: &ReportedDisk, status: &StoreStatus, level: u64) -> DiskRepor
     }
 }
 
-fn measure_of(disk: &ReportedDisk, status: &StoreStatus, period: Period) -> DiskMeasure {
+fn measure_of(disk: &ReportedDisk, status: &StoreStatus, period: Period, lag: Lag) -> DiskMeasure {
     let micros = |time: Duration| time.as_micros() as u64;
     DiskMeasure {
         disk: disk.disk,
         read_us: period.reads.time_per_operation().map(micros),
         flush_us: period.flushes.time_per_operation().map(micros),
         quickest_flush_us: period.flushes.quickest.map(micros),
+        quickest_read_us: period.reads.quickest.map(micros),
+        read_lag_us: Some(micros(lag.for_each_of(period.reads.completed))),
+        // A write and its flush are two operations, and the longer of their latencies counts.
+        flush_lag_us: Some(micros(lag.for_each_of(period.flushes.completed / 2))),
         placement_mark: status.placement_mark.map(|mark| mark.0),
         ..DiskMeasure::default()
     }

@@ -8,6 +8,7 @@ mod schedule;
 use std::cell::{RefCell, RefMut};
 use std::time::Duration;
 
+use platform::clock::Instant;
 use proto::background::{Admit, AdmitAnswer, RepairShare};
 use tokio::sync::Notify;
 use types::ids::RequestId;
@@ -65,6 +66,10 @@ impl Store {
         let clock = self.0.platform.clock();
         let began = clock.now();
         self.learn_share(ask.repair_share);
+        if !self.wait_for_link(ask, began + HELD_MAX).await {
+            let held_ms = clock.now().saturating_since(began).as_millis() as u64;
+            return AdmitAnswer { is_admitted: false, held_ms, has_clients: true };
+        }
         let piece = BackgroundPiece { request, rank: ask.rank(), bytes: ask.bytes };
         let queued =
             Queued { store: self, ticket: self.schedule().enqueue(piece, Duration::from_millis(ask.waited_ms)) };
@@ -81,6 +86,19 @@ impl Store {
         };
         let held_ms = clock.now().saturating_since(began).as_millis() as u64;
         AdmitAnswer { is_admitted, held_ms, has_clients: self.has_clients() }
+    }
+
+    /// Many executors may want pieces of this machine, so it guards its own link. Returns false if that has no room until `deadline`.
+    async fn wait_for_link(&self, ask: Admit, deadline: Instant) -> bool {
+        let clock = self.0.platform.clock();
+        let share = RepairShare::stated(ask.repair_share).thousandths(ask.rank());
+        loop {
+            let wait = self.0.platform.meters().link_share.wait_for(share, clock.now());
+            if wait.is_zero() || clock.now() >= deadline {
+                return wait.is_zero();
+            }
+            clock.sleep_until(deadline.min(clock.now() + wait)).await;
+        }
     }
 
     pub(crate) fn count_client_request(&self) -> CountedRequest<'_> {

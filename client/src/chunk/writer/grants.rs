@@ -13,7 +13,8 @@ use tokio::sync::Notify;
 use types::redundancy::{ChunkPolicy, Redundancy};
 
 use super::{ChunkPool, ChunkWriter, OpenChunk, WriteError};
-use crate::meta::{Avoid, MetaError};
+use crate::meta::MetaError;
+use crate::meta::grants::Avoid;
 
 /// The most chunks in one grant.
 const GRANT_MAX: usize = 16;

@@ -10,13 +10,18 @@ use platform::clock::Instant;
 use platform::injected::InjectedBug;
 use proto::rows::ShardRow;
 use proto::service::code;
+use proto::traffic_class::TrafficClass;
 use rpc::call::CallError;
+use rpc::watch::Watch;
 
 use super::{APPEND_MAX, ChunkWriter, OpenChunk};
+use crate::chunk::shards::CallOptions;
 
-/// A machine straggles if an append has waited for it this long, and this many times as long as for the others.
+/// A machine straggles if it is to blame for this long, and for this many times as long as the others took.
 const STRAGGLES_AFTER: Duration = Duration::from_millis(100);
 const STRAGGLER_FACTOR: u32 = 8;
+/// While other calls wait in queues, it must also be to blame for this many times as long as they wait.
+const QUEUEING_FACTOR: u32 = 4;
 const STRAGGLER_CHECK_PERIOD: Duration = Duration::from_millis(25);
 /// A writer leaves a chunk for that reason once in this time, so that an overload does not use up chunks.
 const STRAGGLER_PAUSE: Duration = Duration::from_secs(5);
@@ -62,13 +67,17 @@ impl ChunkWriter {
         if open.broken.get() {
             return Err(AppendFailure::with_another());
         }
-        let request = self.0.meta.peers().new_request();
+        let peers = self.0.meta.peers();
+        let watch = &peers.watch();
+        let is_of_guest = self.0.registration.is_some() && open.redundancy.needed() == 1;
+        let class = is_of_guest.then_some(TrafficClass::VolumeWrites);
+        let options = CallOptions { request: peers.new_request(), watch: Some(watch), class, reserve };
         let answers = &Answers::default();
         let calls = open.shards.iter().map(|shard| async move {
             let payload = &payloads[shard.index as usize];
             let append = |start: usize| {
                 let piece = payload.slice(start..payload.len().min(start + APPEND_MAX));
-                self.0.shards.append(open.chunk, *shard, open.epoch, offset + start as u64, piece, reserve, request)
+                self.0.shards.append(open.chunk, *shard, open.epoch, offset + start as u64, piece, options)
             };
             // Stripes that are written as copies can be more than a shard takes in one call.
             let answer = match payload.len() {
@@ -86,7 +95,7 @@ impl ChunkWriter {
                 Some(error) => Err(AppendFailure::by(&error)),
             },
             () = broke => Err(AppendFailure::with_another()),
-            () = self.find_straggler(open, answers) => match self.platform().injected(InjectedBug::AckWithoutStraggler) {
+            () = self.find_straggler(open, answers, watch) => match self.platform().injected(InjectedBug::AckWithoutStraggler) {
                 true => Ok(()),
                 false => Err(AppendFailure { why: "one machine is much slower than the others".into(), ..Default::default() }),
             },
@@ -103,20 +112,25 @@ impl ChunkWriter {
     }
 
     /// Returns when the append has waited too long for one machine, whose disks are then avoided.
-    async fn find_straggler(&self, open: &OpenChunk, answers: &Answers) {
+    async fn find_straggler(&self, open: &OpenChunk, answers: &Answers, watch: &Watch) {
         let clock = self.platform().clock();
         let began = clock.now();
-        clock.sleep(STRAGGLES_AFTER).await;
+        let mut blame = watch.blame();
+        let mut step = STRAGGLES_AFTER / 2;
         loop {
+            clock.sleep(step).await;
+            let blamed = blame.add_step(step);
             let others_took = answers.last.get().saturating_since(began);
-            let is_due = clock.now() >= self.0.stays_until.get().max(began + others_took * STRAGGLER_FACTOR);
+            let limit =
+                STRAGGLES_AFTER.max(others_took * STRAGGLER_FACTOR).max(watch.recent_queueing() * QUEUEING_FACTOR);
+            let is_due = blamed >= limit && clock.now() >= self.0.stays_until.get();
             if is_due && let Some(disks) = self.awaited_on_one_machine(open, answers) {
                 disks.into_iter().for_each(|disk| self.0.shards.disks().mark_straggler(disk));
                 self.0.stays_until.set(clock.now() + STRAGGLER_PAUSE);
                 self.platform().cover("append leaves a machine that straggles");
                 return;
             }
-            clock.sleep(STRAGGLER_CHECK_PERIOD).await;
+            step = STRAGGLER_CHECK_PERIOD;
         }
     }
 

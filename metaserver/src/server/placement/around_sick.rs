@@ -16,18 +16,25 @@ pub(crate) struct Detour {
     pub avoid: Vec<u64>,
 }
 
+/// The disks that a grant would rather do without, beside those in [`Requirements::avoid`].
+#[derive(Default)]
+pub(crate) struct Unwell<'a> {
+    pub sick: &'a [u64],
+    /// The sick ones that have a verdict. The others may have stalled for a moment, and no operator hears of them, so stripes
+    /// never survive fewer losses of disks for their sake.
+    pub judged: &'a [u64],
+    /// Those of the avoided disks that may well answer the next call.
+    pub doubtful: &'a [u64],
+}
+
 impl DiskView<'_> {
-    /// The first way to place a chunk that works: without the `sick` disks, or else with them, or else also with the disks
-    /// that have just failed. In each of these, copies may stand in for stripes. No chunk depends on one machine, rack or
-    /// zone only to stay off sick disks.
-    ///
-    /// Only the `judged` ones among them have a verdict. The others may have stalled for a moment, and no operator hears of
-    /// them, so stripes never survive fewer losses of disks for their sake.
+    /// The first way to place a chunk that works: without the sick disks, or else with them, or else with the doubtful ones
+    /// too, or else with all. In each of these, copies may stand in for stripes. No chunk depends on one disk, machine, rack
+    /// or zone only to stay off disks that may answer.
     pub(crate) fn around_sick(
         &self,
         wanted: &Requirements<'_>,
-        sick: &[u64],
-        judged: &[u64],
+        &Unwell { sick, judged, doubtful }: &Unwell<'_>,
         accepts_copies: bool,
     ) -> Detour {
         let policy = wanted.policy;
@@ -43,7 +50,9 @@ impl DiskView<'_> {
         let survived = |disks: &[u64]| losses_survived(disks.to_vec(), policy.needed());
         let with_unjudged = Vec::from_iter(with_sick.iter().filter(|one| !judged.contains(&one.disk)).cloned());
         let survived_min = topology::plan(policy, &with_unjudged).map_or(0, |disks| survived(&disks));
-        for avoid in [&unwell[..], wanted.avoid, &[]] {
+        let failed = Vec::from_iter(wanted.avoid.iter().copied().filter(|disk| !doubtful.contains(disk)));
+        let answering = self.candidates(&failed, wanted.space_min, &BTreeMap::new(), &mut || 0);
+        for avoid in [&unwell[..], wanted.avoid, &failed, &[]] {
             let candidates = self.candidates(avoid, wanted.space_min, &BTreeMap::new(), &mut || 0);
             let domain_of = |disk: &u64| self.table.rows.get(disk).map(|row| row.domain.as_str());
             let is_spread = |disks: Vec<u64>| {
@@ -51,10 +60,10 @@ impl DiskView<'_> {
                     survived(&disks) >= survived_min && levels.admits(policy, disks.iter().filter_map(domain_of))
                 })
             };
-            let leaves_out_sick = candidates.len() < with_sick.len();
+            let leaves_some_out = candidates.len() < answering.len();
             let plan = |policy: Redundancy| {
                 topology::plan(policy, &candidates)
-                    .filter(|disks| !leaves_out_sick || is_as_safe(policy, disks, &with_sick))
+                    .filter(|disks| !leaves_some_out || is_as_safe(policy, disks, &answering))
             };
             if plan(policy).is_some_and(is_spread) {
                 return Detour { policy, avoid: avoid.to_vec() };
@@ -63,7 +72,7 @@ impl DiskView<'_> {
                 return Detour { policy: copies, avoid: avoid.to_vec() };
             }
         }
-        Detour { policy, avoid: wanted.avoid.to_vec() }
+        Detour { policy, avoid: failed }
     }
 
     /// The machines, racks and zones over which the chunk would be spread if no disk were sick or silent. `None` if it could
@@ -82,14 +91,18 @@ impl DiskView<'_> {
     }
 }
 
-/// Whether a chunk on `disks` survives the loss of any machine, rack or zone, if one placed among `all` would.
+/// Whether a chunk on `disks` survives the loss of any disk, and of any machine, rack or zone, if one placed among `all` would.
 fn is_as_safe(policy: Redundancy, disks: &[u64], all: &[Candidate]) -> bool {
     let levels = DomainLevels::of(all.iter().map(|candidate| candidate.domain.as_str()));
-    let survives = |disks: &[u64]| {
+    let survives_group = |disks: &[u64]| {
         let chosen = disks.iter().filter_map(|disk| all.iter().find(|candidate| candidate.disk == *disk));
         levels.admits(policy, chosen.map(|candidate| candidate.domain.as_str()))
     };
-    survives(disks) || topology::plan(policy, all).is_none_or(|best| !survives(&best))
+    let survives_disk = |disks: &[u64]| losses_survived(disks.to_vec(), policy.needed()) > 0;
+    survives_group(disks) && survives_disk(disks)
+        || topology::plan(policy, all).is_none_or(|best| {
+            survives_group(disks) >= survives_group(&best) && survives_disk(disks) >= survives_disk(&best)
+        })
 }
 
 #[cfg(test)]
@@ -113,9 +126,38 @@ mod tests {
             let mut liveness = Liveness::default();
             liveness.record_disks(Vec::from_iter((1..=count).map(report)), &table.rows, Instant(0));
             let view = DiskView { table: &table, liveness: &liveness, now: Instant(0), silent: Duration::from_secs(3) };
-            view.around_sick(&Requirements::plain(stripes), &[1], judged, true).policy
+            view.around_sick(&Requirements::plain(stripes), &Unwell { sick: &[1], judged, doubtful: &[] }, true).policy
         };
         assert_eq!([granted(6, &[]), granted(7, &[]), granted(6, &[1])], [Redundancy::Copies(3), stripes, stripes]);
+    }
+
+    /// Every way in which the two disks of each of three machines can be well, sick, doubtful or failed.
+    #[test]
+    fn chunk_survives_any_machine_and_disk_if_it_could_on_the_disks_that_may_answer() {
+        let row = |disk| (disk, DiskRow { domain: format!("m{}/d{disk}", disk / 2), ..DiskRow::default() });
+        let table = DiskTable::new((0..6).map(row).collect());
+        let report = |disk| DiskReport { disk, available_bytes: 1 << 40, ..DiskReport::default() };
+        let mut liveness = Liveness::default();
+        liveness.record_disks(Vec::from_iter((0..6).map(report)), &table.rows, Instant(0));
+        let view = DiskView { table: &table, liveness: &liveness, now: Instant(0), silent: Duration::from_secs(3) };
+        let place = |policy, avoid: &[u64]| {
+            let wanted = Requirements { avoid, ..Requirements::plain(policy) };
+            view.place_chunks(&wanted, 1, &mut BTreeMap::new(), &mut || 0).ok().expect("placed").remove(0)
+        };
+        let survives = |policy: Redundancy, disks: &[u64]| {
+            losses_survived(disks.iter().map(|disk| disk / 2).collect(), policy.needed()) > 0
+        };
+        let policies = [Redundancy::Copies(2), Redundancy::Copies(3), Redundancy::Erasure { data: 4, parity: 2 }];
+        for (states, policy) in (0..1u64 << 12).flat_map(|states| policies.map(|policy| (states, policy))) {
+            let with = |state: u64| Vec::from_iter((0..6).filter(|disk| states >> (2 * disk) & 3 == state));
+            let [sick, doubtful, failed] = [1, 2, 3].map(with);
+            let wanted = Requirements { avoid: &[&doubtful[..], &failed].concat(), ..Requirements::plain(policy) };
+            let detour = view.around_sick(&wanted, &Unwell { sick: &sick, judged: &sick, doubtful: &doubtful }, true);
+            let answering_machines =
+                (0..3).filter(|machine| (0..2).any(|at| !failed.contains(&(machine * 2 + at)))).count();
+            let disks = place(detour.policy, &detour.avoid);
+            assert!(answering_machines < 2 || survives(detour.policy, &disks), "{policy} in {states:#x}: {disks:?}");
+        }
     }
 
     #[test]

@@ -36,7 +36,7 @@ pub(super) async fn grant(parts: &Parts, mut ask: GrantRequest) -> Result<Box<Ou
     let wanted = Requirements { policy, avoid: &ask.avoid, slow: &ask.slow, space_min, home, prefers_ssd };
     let can_transcode = cluster.feature_level >= level::TRANSCODE;
     let fallback = ask.stripe_fallback();
-    let detour = allocator.around_sick(&wanted, ask.sick, fallback != StripeFallback::Stripes && can_transcode)?;
+    let detour = allocator.around_sick(&wanted, &ask, fallback != StripeFallback::Stripes && can_transcode)?;
     if detour.policy != policy && fallback == StripeFallback::Refusal {
         return Err(MetaServerError::new(class::GIVE_UP, code::OTHER, format!("too few healthy disks for {policy}")));
     }

@@ -22,6 +22,7 @@ use super::status;
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::server::parts::Parts;
+use crate::server::placement::around_sick::Unwell;
 use crate::server::placement::disk_view::DiskView;
 use crate::server::placement::new_chunks::{Requirements, TooFewDisks};
 
@@ -201,6 +202,7 @@ fn shortage(context: &Context, policy: Redundancy, now: Instant) -> Result<Optio
     let liveness = context.liveness.borrow();
     let view = DiskView { table: &table, liveness: &liveness, now, silent: context.times.disk_silent };
     let accepts_copies = context.level() >= level::SICK_PARTS;
-    let wanted = Requirements::plain(view.around_sick(&Requirements::plain(policy), &[], &[], accepts_copies).policy);
+    let wanted =
+        Requirements::plain(view.around_sick(&Requirements::plain(policy), &Unwell::default(), accepts_copies).policy);
     Ok(view.place_chunks(&wanted, 1, &mut BTreeMap::new(), &mut || context.platform.random().next_u64()).err())
 }

@@ -6,7 +6,7 @@ use platform::clock::Instant;
 use proto::rows::{DeviceClass, DiskRow, DiskState};
 use proto::verdict::{DiskMeasure, Sickness, Verdict};
 
-use super::track::{ClassMeasures, Comparison, Grade, MEASURE_LIFE, SLOW_FACTOR, Track, is_minority};
+use super::track::{BRIEF_MIN_US, ClassMeasures, Comparison, Grade, MEASURE_LIFE, SLOW_FACTOR, Track, is_minority};
 
 /// A verdict on a class names this many of its disks.
 const NAMED_MAX: usize = 12;
@@ -28,10 +28,15 @@ struct JudgedDisk {
 impl DiskJudge {
     pub(super) fn record(&mut self, new: DiskMeasure, filesystem: Option<u64>, now: Instant) {
         let disk = self.0.entry(new.disk).or_default();
+        let reads = if new.read_us.is_some() { new } else { disk.measure };
+        let flushes = if new.flush_us.is_some() { new } else { disk.measure };
         disk.measure = DiskMeasure {
-            read_us: new.read_us.or(disk.measure.read_us),
-            flush_us: new.flush_us.or(disk.measure.flush_us),
-            quickest_flush_us: new.quickest_flush_us.or(disk.measure.quickest_flush_us),
+            read_us: reads.read_us,
+            quickest_read_us: reads.quickest_read_us,
+            read_lag_us: reads.read_lag_us,
+            flush_us: flushes.flush_us,
+            quickest_flush_us: flushes.quickest_flush_us,
+            flush_lag_us: flushes.flush_lag_us,
             ..new
         };
         disk.heard = now;
@@ -90,14 +95,32 @@ impl DiskJudge {
 fn judge_class(class: &mut [&mut JudgedDisk], now: Instant) -> Option<Verdict> {
     let reads = compare(class, |measure| measure.read_us);
     let flushes = compare(class, |measure| measure.flush_us);
+    let quickest_reads = compare(class, |measure| measure.quickest_read_us);
     let quickest = compare(class, |measure| measure.quickest_flush_us);
     for (at, disk) in class.iter_mut().enumerate() {
         // A device that serves many slow operations at once is busy for a short time with each. Its quickest flush shows how
         // slow it is, and its busy time shows that this is no queue.
         let of_busy_time = Grade::of(flushes[at].measure_us, flushes[at].peers_us.saturating_mul(SLOW_FACTOR));
         let in_parallel = Comparison { grade: quickest[at].grade.min(of_busy_time), ..quickest[at] };
+        let DiskMeasure { read_lag_us, flush_lag_us, .. } = disk.measure;
+        // Short times are judged only where the lag is known. An idle hard disk reads its probe from its own cache, and a busy one
+        // cannot, so short reads are compared only among disks whose flushes show that they are no hard disks.
+        let judges_short_reads = read_lag_us.is_some() && flushes[at].peers_us < BRIEF_MIN_US;
+        let comparisons = [
+            (reads[at], read_lag_us),
+            (flushes[at], flush_lag_us),
+            (in_parallel, flush_lag_us),
+            (
+                if judges_short_reads { briefly(reads[at], quickest_reads[at]) } else { Comparison::default() },
+                read_lag_us,
+            ),
+            (flush_lag_us.map(|_| briefly(flushes[at], quickest[at])).unwrap_or_default(), flush_lag_us),
+        ];
+        let excused = |(comparison, lag_us): (Comparison, Option<u64>)| {
+            comparison.excused_if(lag_us.is_some_and(|lag_us| lag_us >= comparison.measure_us / 2))
+        };
         if std::mem::take(&mut disk.is_fresh) {
-            disk.track.observe(reads[at].max(flushes[at]).max(in_parallel), now);
+            disk.track.observe(comparisons.map(excused).into_iter().max().unwrap_or_default(), now);
         }
     }
     if is_minority(class.iter().filter(|disk| disk.track.is_suspect()).count(), class.len()) {
@@ -112,6 +135,16 @@ fn judge_class(class: &mut [&mut JudgedDisk], now: Instant) -> Option<Verdict> {
         disks,
         ..figures
     })
+}
+
+/// Judges one kind of operation by the limit for short times. A short busy time is soon raised by one stall, so the quickest
+/// operation must be slow too. The busy time must still be well above the peers', or a queue could be the cause.
+fn briefly(busy: Comparison, quickest: Comparison) -> Comparison {
+    let by_busy_time = busy.brief_grade().min(Comparison { peers_us: 0, ..quickest }.brief_grade());
+    let in_parallel = quickest.brief_grade().min(Grade::of(busy.measure_us, busy.peers_us.saturating_mul(SLOW_FACTOR)));
+    let has_peers = busy != Comparison::default() && quickest != Comparison::default();
+    let worst = Comparison { grade: by_busy_time, ..busy }.max(Comparison { grade: in_parallel, ..quickest });
+    if has_peers { worst } else { Comparison::default() }
 }
 
 /// Compares each disk's time with the others'. Directories on one file system wait in one queue, of which each sees only its own

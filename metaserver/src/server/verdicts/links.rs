@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use platform::clock::Instant;
 use proto::rows::DiskRow;
-use proto::verdict::{EchoResult, EchoTarget, NO_ANSWER_US, Sickness, Verdict};
+use proto::verdict::{EchoTarget, Load, Measures, NO_ANSWER_US, Sickness, Verdict};
 
-use super::track::{ClassMeasures, Comparison, Grade, MEASURE_LIFE, Track, is_minority};
+use super::load::{RecentLoad, unexplained_us};
+use super::track::{ClassMeasures, Comparison, Grade, MEASURE_LIFE, SLOW_FACTOR, Track, is_minority};
 
 /// A node echoes this many peers in turn, and at most this many suspects besides.
 const PEERS_IN_TURN: usize = 3;
@@ -27,6 +28,7 @@ type NodePair = [NodeName; 2];
 pub(super) struct LinkJudge {
     machines: BTreeMap<NodeName, Machine>,
     links: BTreeMap<NodePair, JudgedLink>,
+    echo_bytes: u32,
 }
 
 #[derive(Default)]
@@ -39,17 +41,26 @@ struct Machine {
     alive: Option<std::ops::Range<Instant>>,
     last_in_turn: NodeName,
     suspects: Vec<NodeName>,
+    load: RecentLoad,
     track: Track,
 }
 
 #[derive(Default)]
 struct JudgedLink {
-    /// The last round trip that each end has measured, and when it came.
-    echoes: [Option<(Instant, u64)>; 2],
+    /// The last round trip that each end has measured.
+    echoes: [Option<RoundTrip>; 2],
     /// Since when no echo has been answered.
     failing_since: Option<Instant>,
     is_fresh: bool,
     track: Track,
+}
+
+#[derive(Clone, Copy)]
+struct RoundTrip {
+    came: Instant,
+    time_us: u64,
+    /// Another echo that its sender made at the same time was much quicker, so it has not waited for the sender's own link.
+    is_outrun: bool,
 }
 
 impl Machine {
@@ -69,11 +80,26 @@ impl Machine {
 }
 
 impl JudgedLink {
+    /// The latest round trips, each with the index of the end that has measured it.
+    fn round_trips(&self, now: Instant) -> impl Iterator<Item = (usize, RoundTrip)> {
+        let latest =
+            self.echoes.iter().flatten().map(|trip| trip.came).max().filter(|latest| now <= *latest + MEASURE_LIFE);
+        let trips = self.echoes.into_iter().enumerate().filter_map(|(end, trip)| Some((end, trip?)));
+        trips.filter(move |(_, trip)| latest.is_some_and(|latest| latest < trip.came + SIGN_PERIOD))
+    }
+
     /// The worse of the two directions' latest round trips.
     fn round_trip_us(&self, now: Instant) -> Option<u64> {
-        let echoes = self.echoes.iter().flatten();
-        let latest = echoes.clone().map(|(came, _)| *came).max().filter(|latest| now <= *latest + MEASURE_LIFE)?;
-        echoes.filter(|(came, _)| latest < *came + SIGN_PERIOD).map(|(_, round_trip)| *round_trip).max()
+        self.round_trips(now).map(|(_, trip)| trip.time_us).max()
+    }
+
+    /// The same, without what the `loads` of its ends can explain.
+    fn unexplained_us(&self, echo_bytes: u32, loads: [Load; 2], now: Instant) -> u64 {
+        let unexplained = |(end, trip): (usize, RoundTrip)| {
+            let own = if trip.is_outrun { Load { link_bytes_per_s: 0, ..loads[end] } } else { loads[end] };
+            unexplained_us(trip.time_us, echo_bytes, [own, loads[1 - end]])
+        };
+        self.round_trips(now).map(unexplained).max().unwrap_or(0)
     }
 }
 
@@ -92,12 +118,15 @@ impl LinkJudge {
         }
     }
 
-    /// Records a node's heartbeat. An older node has no `echoes`.
-    pub(super) fn record(&mut self, node: &str, echoes: Option<&[EchoResult]>, now: Instant) {
+    /// Records a node's heartbeat. An older node has no `measures`.
+    pub(super) fn record(&mut self, node: &str, measures: Option<&Measures>, now: Instant) {
         let Some(sender) = self.machines.get_mut(node) else { return };
-        sender.is_older = echoes.is_none();
+        sender.is_older = measures.is_none();
         sender.note_sign_of_life(now);
-        for echo in echoes.unwrap_or_default() {
+        let Some(Measures { echoes, load, .. }) = measures else { return };
+        load.inspect(|load| sender.load.record(*load, now));
+        let quickest_us = echoes.iter().filter_map(|echo| echo.round_trip_us).min().unwrap_or(NO_ANSWER_US);
+        for echo in echoes {
             let Some(ends) = self.ends(node, &echo.node) else { continue };
             let Some(peer) = self.machines.get_mut(echo.node.as_str()) else { continue };
             match echo.round_trip_us {
@@ -109,7 +138,7 @@ impl LinkJudge {
             let link = self.links.entry(ends).or_default();
             link.failing_since = echo.round_trip_us.is_none().then(|| link.failing_since.unwrap_or(now));
             // One failed echo would turn "slow" into "cut". So it counts only once the peer has shown that it has not died.
-            let is_cut = link.echoes.iter().flatten().any(|(_, round_trip)| *round_trip == NO_ANSWER_US);
+            let is_cut = link.echoes.iter().flatten().any(|trip| trip.time_us == NO_ANSWER_US);
             let may_have_died =
                 |since: Instant| peer.alive.as_ref().is_none_or(|alive| alive.end < since + SIGN_PERIOD);
             if !is_cut
@@ -118,7 +147,8 @@ impl LinkJudge {
             {
                 continue;
             }
-            link.echoes[end] = Some((now, echo.round_trip_us.unwrap_or(NO_ANSWER_US)));
+            let time_us = echo.round_trip_us.unwrap_or(NO_ANSWER_US);
+            link.echoes[end] = Some(RoundTrip { came: now, time_us, is_outrun: quickest_us <= time_us / SLOW_FACTOR });
             link.is_fresh = true;
         }
     }
@@ -136,6 +166,7 @@ impl LinkJudge {
 
     /// The next few peers in turn, and those to which the node's link is suspect.
     pub(super) fn next_targets(&mut self, node: &str, len_bytes: u32) -> Vec<EchoTarget> {
+        self.echo_bytes = len_bytes;
         let Some(own) = self.machines.get(node) else { return Vec::new() };
         // Each node begins behind itself, so that they do not all echo the same peers.
         let last = if own.last_in_turn.is_empty() { node } else { &own.last_in_turn };
@@ -216,6 +247,12 @@ impl LinkJudge {
             let mut comparison = classes[usize::from(crosses_zones(ends))].compare(measure_us);
             if measure_us == NO_ANSWER_US {
                 comparison = Comparison { grade: Grade::Slow, measure_us, ..comparison };
+            }
+            if comparison.grade != Grade::Quick {
+                let loads = ends.each_ref().map(|end| self.machines[end].load.highest(now));
+                // A measure is excused if its load keeps it from the grade that it has.
+                let left = Grade::of(link.unexplained_us(self.echo_bytes, loads, now), comparison.limit_us());
+                comparison = comparison.excused_if(left < comparison.grade);
             }
             if std::mem::take(&mut link.is_fresh) {
                 link.track.observe(comparison, now);

@@ -9,6 +9,7 @@
 
 mod disks;
 mod links;
+mod load;
 mod track;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -72,7 +73,7 @@ impl Verdicts {
             let report = beat.disks.iter().find(|report| report.disk == measure.disk);
             self.disks.record(*measure, report.map(|report| report.filesystem), now);
         }
-        self.links.record(&beat.node, Some(&measures.echoes), now);
+        self.links.record(&beat.node, Some(measures), now);
         let earlier = measures.verdicts.as_ref().filter(|known| known.term < self.term && now < since + ADOPTS_FOR);
         if let Some(earlier) = earlier {
             self.adopt(earlier, now);
@@ -103,6 +104,15 @@ impl Verdicts {
     /// The disks that are slow, or on a slow machine.
     pub(crate) fn slow_disks(&self) -> &BTreeSet<u64> {
         &self.slow_disks
+    }
+
+    /// The disks that a writer on `node` goes around. Its own machine is not slow for it: every other one lies behind the same link.
+    pub(crate) fn slow_disks_for(&self, node: &str, table: &DiskTable) -> Vec<u64> {
+        let is_there = |disk: &u64| table.rows.get(disk).is_some_and(|row| row.node == node);
+        let is_slow_itself = |disk: &u64| {
+            self.listed.iter().any(|verdict| verdict.sickness() == Sickness::SlowDisk && verdict.disks.contains(disk))
+        };
+        self.slow_disks.iter().copied().filter(|disk| !is_there(disk) || is_slow_itself(disk)).collect()
     }
 
     pub(crate) fn is_slow(&self, disk: u64) -> bool {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use platform::clock::Instant;
 use proto::plans::{DiskReport, Heartbeat};
 use proto::rows::{DeviceClass, DiskRow};
-use proto::verdict::{DiskMeasure, EchoResult, EchoTarget, Measures, SickParts, Sickness};
+use proto::verdict::{DiskMeasure, EchoResult, EchoTarget, Load, Measures, SickParts, Sickness};
 
 use super::{DiskTable, Liveness, Verdicts};
 
@@ -21,6 +21,8 @@ struct Cluster {
     disk_us: fn(u64) -> Option<u64>,
     link_us: fn(u64, u64) -> Option<u64>,
     filesystem: u64,
+    /// That of each node; `None` if it is of a release that does not report it.
+    load: fn(u64) -> Option<Load>,
 }
 
 impl Cluster {
@@ -42,6 +44,7 @@ impl Cluster {
             disk_us: |_| Some(QUICK),
             link_us: |_, _| Some(QUICK),
             filesystem: 0,
+            load: |_| Some(Load::default()),
         };
         assert_eq!(cluster.after(5), []);
         cluster
@@ -65,9 +68,19 @@ impl Cluster {
             EchoResult { node: target.node, round_trip_us: (self.disk_us)(peer).and((self.link_us)(disk, peer)) }
         };
         let told = &mut self.told[disk as usize];
+        let load = (self.load)(disk);
+        let measure = DiskMeasure {
+            disk,
+            read_us: Some(QUICK),
+            flush_us: Some(time),
+            quickest_flush_us: Some(time),
+            flush_lag_us: load.map(|load| load.lag_us),
+            ..DiskMeasure::default()
+        };
         let measures = Measures {
-            disks: vec![DiskMeasure { disk, read_us: Some(QUICK), flush_us: Some(time), ..DiskMeasure::default() }],
-            echoes: self.verdicts.next_echo_targets(&node, 0).into_iter().map(echo).collect(),
+            disks: vec![measure],
+            echoes: self.verdicts.next_echo_targets(&node, 64 << 10).into_iter().map(echo).collect(),
+            load,
             verdicts: told.as_ref().map(|told| told.own.clone()),
         };
         let disks = vec![DiskReport { disk, filesystem: self.filesystem, ..DiskReport::default() }];
@@ -199,4 +212,74 @@ fn slow_link_is_called_cut_only_if_both_ends_still_run() {
     let mut cut = slow_link();
     cut.link_us = |one, other| (one + other != 3).then_some(QUICK);
     assert_eq!(cut.after(4), [(Sickness::CutLink, "n1 n2".into())]);
+}
+
+fn lagging(lag_us: u64) -> Option<Load> {
+    Some(Load { lag_us, ..Load::default() })
+}
+
+fn carrying(mbit: u64) -> Option<Load> {
+    Some(Load { link_bytes_per_s: mbit * 125_000, ..Load::default() })
+}
+
+#[test]
+fn disk_below_20_ms_is_slow_from_2_ms_and_twenty_times_its_peers() {
+    let verdicts = |disk_us| Cluster { disk_us, ..Cluster::new(3) }.after(5).len();
+    assert_eq!(verdicts(|disk| Some(if disk == 1 { 2_000 } else { 20 })), 1);
+    assert_eq!(verdicts(|disk| Some(if disk == 1 { 6_000 } else { 300 })), 1);
+    assert_eq!(verdicts(|disk| Some(if disk == 1 { 5_900 } else { 300 })), 0);
+    assert_eq!(verdicts(|disk| Some(if disk == 1 { 1_900 } else { 10 })), 0);
+    let disk_us = |disk| Some(if disk == 1 { 5_000 } else { 50 });
+    assert_eq!(Cluster { disk_us, load: |_| None, ..Cluster::new(3) }.after(10), [], "older nodes know no lag");
+    let mut cluster = Cluster { disk_us, ..Cluster::new(3) };
+    assert_eq!([4, 1, 60].map(|seconds| cluster.after(seconds).len()), [0, 1, 1]);
+    cluster.disk_us = |_| Some(50);
+    assert_eq!(cluster.after(32), []);
+}
+
+#[test]
+fn lag_of_a_process_is_no_evidence_against_its_disks_and_links() {
+    let link_us = |from, to| Some(if from == 1 || to == 1 { SLOW } else { QUICK });
+    let cluster = |load| Cluster { disk_us: SECOND_IS_SLOW, link_us, load, ..Cluster::new(3) };
+    assert_eq!(cluster(|node| lagging(if node == 1 { SLOW / 2 } else { 0 })).after(60), []);
+    assert_eq!(cluster(|_| lagging(SLOW / 10)).after(5).len(), 2);
+    let link_us = |from, to| (from + to != 3).then_some(QUICK);
+    assert_eq!(Cluster { link_us, load: |_| lagging(200_000), ..Cluster::new(3) }.after(60), []);
+}
+
+#[test]
+fn full_link_is_not_slow_and_a_slow_one_is_even_when_full() {
+    let link_us = |from, to| Some(if from == 1 || to == 1 { 150_000 } else { 1_000 });
+    let verdicts = |load| Cluster { link_us, load, ..Cluster::new(3) }.after(10);
+    assert_eq!(verdicts(|node| carrying(if node == 1 { 100 } else { 50 })), []);
+    let slow = [(Sickness::SlowMachine, "n1".to_owned())];
+    assert_eq!(verdicts(|_| carrying(10)), slow);
+    assert_eq!(verdicts(|node| carrying(if node == 1 { 10 } else { 5_000 })), slow, "its peers' other links are quick");
+}
+
+#[test]
+fn excused_measures_neither_end_a_verdict_nor_prolong_it() {
+    let mut cluster = Cluster { disk_us: SECOND_IS_SLOW, ..Cluster::new(3) };
+    assert_eq!(cluster.after(3).len(), 1);
+    cluster.load = |_| lagging(SLOW);
+    assert_eq!(cluster.after(100).len(), 1);
+    for _ in 0..16 {
+        cluster.disk_us = SECOND_IS_SLOW;
+        cluster.after(1);
+        cluster.disk_us = |_| Some(QUICK);
+        cluster.after(1);
+    }
+    assert_eq!(cluster.after(0), []);
+}
+
+#[test]
+fn writer_goes_around_its_own_slow_disk_but_not_around_its_own_slow_machine() {
+    let link_us = |from, _| Some(if from == 1 { SLOW } else { QUICK });
+    let mut cluster = Cluster { link_us, ..Cluster::new(3) };
+    let avoided = |cluster: &Cluster| ["n0", "n1"].map(|node| cluster.verdicts.slow_disks_for(node, &cluster.table));
+    cluster.after(8);
+    assert_eq!(avoided(&cluster), [vec![1], vec![]]);
+    cluster.disk_us = SECOND_IS_SLOW;
+    cluster.after(3);
+    assert_eq!(avoided(&cluster), [vec![1], vec![1]]);
 }

@@ -8,7 +8,10 @@ use proto::verdict::Verdict;
 /// A part is slow if it takes at least this long, and this many times as long as the median of its peers.
 pub(super) const SLOW_MIN_US: u64 = 20_000;
 pub(super) const SLOW_FACTOR: u64 = 4;
-/// A verdict needs this many slow measures among the last five.
+/// Below that time a disk is slow if it takes at least this long, and this many times as long as its peers.
+pub(super) const BRIEF_MIN_US: u64 = 2_000;
+const BRIEF_FACTOR: u64 = 20;
+/// A verdict needs this many slow measures among the last five, or five that are slow at least by the limit for short times.
 const SLOW_MEASURES_MIN: u32 = 3;
 const LAST_FIVE: u8 = 0b1_1111;
 /// A sick part must be quick for this long. Each relapse doubles that.
@@ -24,6 +27,10 @@ pub(super) enum Grade {
     #[default]
     Quick,
     Doubtful,
+    /// Not quick, but the load of a machine can explain that. Such a measure counts neither for the part nor against it.
+    Excused,
+    /// Slow by the limit for short times. Healthy disks have many more such outliers than longer ones.
+    BrieflySlow,
     Slow,
 }
 
@@ -45,6 +52,23 @@ pub(super) struct Comparison {
     pub peers_us: u64,
 }
 
+impl Comparison {
+    /// A part that takes this long is slow.
+    pub(super) fn limit_us(self) -> u64 {
+        self.peers_us.saturating_mul(SLOW_FACTOR).max(SLOW_MIN_US)
+    }
+
+    /// The grade by the limit for short times.
+    pub(super) fn brief_grade(self) -> Grade {
+        Grade::of(self.measure_us, self.peers_us.saturating_mul(BRIEF_FACTOR).max(BRIEF_MIN_US)).min(Grade::BrieflySlow)
+    }
+
+    #[must_use]
+    pub(super) fn excused_if(self, is_explained: bool) -> Comparison {
+        if is_explained && self.grade != Grade::Quick { Comparison { grade: Grade::Excused, ..self } } else { self }
+    }
+}
+
 /// The measures of all parts of a class, sorted.
 pub(super) struct ClassMeasures(Vec<u64>);
 
@@ -59,8 +83,8 @@ impl ClassMeasures {
     pub(super) fn compare(&self, measure_us: u64) -> Comparison {
         let Some(middle) = self.0.len().checked_sub(2).map(|last| last / 2) else { return Comparison::default() };
         let peers_us = self.0[middle + usize::from(measure_us <= self.0[middle])];
-        let grade = Grade::of(measure_us, peers_us.saturating_mul(SLOW_FACTOR).max(SLOW_MIN_US));
-        Comparison { grade, measure_us, peers_us }
+        let ungraded = Comparison { grade: Grade::Quick, measure_us, peers_us };
+        Comparison { grade: Grade::of(measure_us, ungraded.limit_us()), ..ungraded }
     }
 }
 
@@ -74,7 +98,8 @@ pub(super) fn is_minority(slow_count: usize, count: usize) -> bool {
 pub(super) struct Track {
     /// One bit for each of the last measures, set if it was slow. The newest is the lowest.
     recent: u8,
-    /// The same for the measures that were not quick.
+    /// The same for the measures that were at least briefly slow, and for those that were not quick.
+    recent_briefly_slow: u8,
     recent_not_quick: u8,
     measured: Instant,
     last_slow: Comparison,
@@ -101,13 +126,19 @@ impl Track {
 
     /// Adds a measure, which may end a verdict.
     pub(super) fn observe(&mut self, comparison: Comparison, now: Instant) {
-        if now > std::mem::replace(&mut self.measured, now) + MEASURE_LIFE {
-            self.recent = 0;
+        let is_after_gap = now > std::mem::replace(&mut self.measured, now) + MEASURE_LIFE;
+        if is_after_gap {
             self.quick_since = None;
         }
-        self.recent = (self.recent << 1 | u8::from(comparison.grade == Grade::Slow)) & LAST_FIVE;
-        if comparison.grade == Grade::Slow {
+        let shifted =
+            |recent: u8, is_set: bool| (if is_after_gap { 0 } else { recent << 1 } | u8::from(is_set)) & LAST_FIVE;
+        self.recent = shifted(self.recent, comparison.grade == Grade::Slow);
+        self.recent_briefly_slow = shifted(self.recent_briefly_slow, comparison.grade >= Grade::BrieflySlow);
+        if comparison.grade >= Grade::BrieflySlow {
             self.last_slow = comparison;
+        }
+        if comparison.grade == Grade::Excused {
+            return;
         }
         self.recent_not_quick = (self.recent_not_quick << 1 | u8::from(comparison.grade != Grade::Quick)) & LAST_FIVE;
         if comparison.grade != Grade::Quick {
@@ -124,12 +155,12 @@ impl Track {
 
     /// Whether the part has been slow for long enough, and has no verdict yet.
     pub(super) fn qualifies(&self) -> bool {
-        !self.is_sick && self.recent.count_ones() >= SLOW_MEASURES_MIN
+        !self.is_sick && (self.recent.count_ones() >= SLOW_MEASURES_MIN || self.recent_briefly_slow == LAST_FIVE)
     }
 
     /// Gives the verdict if the part qualifies and is still slow.
     pub(super) fn convict_if_due(&mut self, now: Instant) {
-        if self.qualifies() && self.recent & 1 == 1 {
+        if self.qualifies() && (self.recent & 1 == 1 || self.recent_briefly_slow == LAST_FIVE) {
             let is_relapse = self.recovered.is_some_and(|recovered| now < recovered + RELAPSE_WITHIN);
             self.probation = if is_relapse { (self.probation * 2).min(PROBATION_MAX) } else { PROBATION_MIN };
             self.is_sick = true;

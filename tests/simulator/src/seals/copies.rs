@@ -74,7 +74,7 @@ impl Copies {
         let request = self.layers.meta.peers().new_request();
         self.layers
             .shards
-            .append(*chunk, holder.shard, row.epoch, record * RECORD_LEN, bytes, false, request)
+            .append(*chunk, holder.shard, row.epoch, record * RECORD_LEN, bytes, request.into())
             .await
             .is_ok()
     }

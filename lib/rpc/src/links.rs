@@ -1,0 +1,161 @@
+//! The connections of one reactor to other processes: one for each address and traffic class, opened when the first call needs it.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use platform::Platform;
+use platform::clock::Instant;
+use platform::tls::MutualTls;
+use proto::traffic_class::TrafficClass;
+use tokio::sync::{Mutex, Notify};
+use tokio::task::coop::unconstrained;
+use types::ids::ClusterId;
+
+use crate::connection::Connection;
+use crate::handshake;
+use crate::watch::Watch;
+
+/// The longest wait for a stream, and again for its handshake.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// After a failed connect the address is not tried again for this long.
+const CONNECT_PAUSE: Duration = Duration::from_millis(200);
+/// A connection that has been silent for this long, and all through a call that timed out, is
+/// given up: its other end may be gone without a word, or wait for the rest of a damaged frame.
+const SILENCE_MAX: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(crate) struct Links(RefCell<BTreeMap<TrafficClass, BTreeMap<String, Rc<Link>>>>);
+
+#[derive(Default)]
+struct Link {
+    state: RefCell<LinkState>,
+    /// Held by the first of the callers that wait for the connection.
+    queue: Mutex<()>,
+    opening_ended: Notify,
+}
+
+#[derive(Default)]
+enum LinkState {
+    #[default]
+    Unused,
+    Opening,
+    /// An open connection, with the generation of certificates under which it was opened.
+    Open(Rc<Connection>, u64),
+    Failed(Instant, String),
+}
+
+/// What it takes to open a connection.
+pub(crate) struct Opener<'a> {
+    pub platform: &'a Platform,
+    pub cluster: ClusterId,
+    pub secret: &'a [u8],
+    pub tls: Option<&'a MutualTls>,
+}
+
+impl Links {
+    /// Callers that are `in_order` get the connection in the order in which they have asked. Such a caller holds up those behind it
+    /// until it is polled again.
+    pub async fn connection(
+        &self,
+        address: &str,
+        class: TrafficClass,
+        in_order: bool,
+        opener: Opener<'_>,
+    ) -> Result<Rc<Connection>, String> {
+        let link = self.find(address, class).unwrap_or_else(|| {
+            Rc::clone(self.0.borrow_mut().entry(class).or_default().entry(address.to_owned()).or_default())
+        });
+        let _first = if in_order { Some(unconstrained(link.queue.lock()).await) } else { None };
+        loop {
+            match &mut *link.state.borrow_mut() {
+                // A connection that was opened under older certificates is not reused. It ends when its calls in flight do.
+                LinkState::Open(connection, opened_under)
+                    if !connection.is_closed() && *opened_under == generation(opener.tls) =>
+                {
+                    return Ok(Rc::clone(connection));
+                }
+                LinkState::Failed(until, why) if *until > opener.platform.clock().now() => return Err(why.clone()),
+                LinkState::Opening => {}
+                state => {
+                    *state = LinkState::Opening;
+                    start_opening(Rc::clone(&link), address.to_owned(), class, &opener);
+                }
+            }
+            link.opening_ended.notified().await;
+        }
+    }
+
+    /// Closes the idle connections of a traffic class to all other addresses.
+    pub fn keep(&self, class: TrafficClass, is_kept: impl Fn(&str) -> bool) {
+        let is_idle = |link: &Rc<Link>| {
+            let has_calls =
+                matches!(&*link.state.borrow(), LinkState::Open(connection, _) if Rc::strong_count(connection) > 1);
+            Rc::strong_count(link) == 1 && !has_calls
+        };
+        self.0.borrow_mut().entry(class).or_default().retain(|address, link| is_kept(address) || !is_idle(link));
+    }
+
+    pub fn local_addr(&self, class: TrafficClass) -> Option<String> {
+        self.0.borrow().get(&class)?.values().find_map(|link| link.connection()?.local_addr())
+    }
+
+    /// A call that began at `since` has timed out.
+    pub fn close_if_silent(&self, address: &str, class: TrafficClass, since: Instant, now: Instant) {
+        let Some(connection) = self.find(address, class).and_then(|link| link.connection()) else { return };
+        let heard = connection.heard();
+        if heard < since && now.saturating_since(heard) >= SILENCE_MAX {
+            tracing::debug!(address, ?class, "connection is silent and is given up");
+            connection.close();
+        }
+    }
+
+    fn find(&self, address: &str, class: TrafficClass) -> Option<Rc<Link>> {
+        self.0.borrow().get(&class)?.get(address).cloned()
+    }
+}
+
+impl Link {
+    fn connection(&self) -> Option<Rc<Connection>> {
+        if let LinkState::Open(connection, _) = &*self.state.borrow() { Some(Rc::clone(connection)) } else { None }
+    }
+}
+
+/// The opening runs as a task of its own: a caller that gives up must not leave the other callers waiting.
+fn start_opening(link: Rc<Link>, address: String, class: TrafficClass, opener: &Opener<'_>) {
+    let platform = opener.platform.clone();
+    let cluster = opener.cluster;
+    let secret = opener.secret.to_vec();
+    let tls = opener.tls.cloned();
+    opener.platform.tasks().spawn(async move {
+        let opened_under = generation(tls.as_ref());
+        let state = match open(&platform, &address, cluster, &secret, tls.as_ref()).await {
+            Ok(opened) => LinkState::Open(Rc::new(Connection::new(&platform, cluster, opened, class)), opened_under),
+            Err(why) => LinkState::Failed(platform.clock().now() + CONNECT_PAUSE, why),
+        };
+        link.state.replace(state);
+        link.opening_ended.notify_waiters();
+    });
+}
+
+fn generation(tls: Option<&MutualTls>) -> u64 {
+    tls.map_or(0, MutualTls::generation)
+}
+
+async fn open(
+    platform: &Platform,
+    address: &str,
+    cluster: ClusterId,
+    secret: &[u8],
+    tls: Option<&MutualTls>,
+) -> Result<handshake::Opened, String> {
+    // It has no calls, and only leaves out the time in which this process does not run.
+    let watch = Watch::new(platform, &Rc::default());
+    let timed_out = |_| "connecting timed out".to_owned();
+    let connected = watch.timeout(CONNECT_TIMEOUT, pin!(platform.net().connect(address))).await.map_err(timed_out)?;
+    let stream = connected.map_err(|error| error.to_string())?;
+    let opening = pin!(handshake::open(stream, cluster, secret, tls, platform.random()));
+    watch.timeout(CONNECT_TIMEOUT, opening).await.map_err(timed_out)?.map_err(|error| error.to_string())
+}
