@@ -5,11 +5,11 @@ use std::rc::Rc;
 
 use metaserver_before::store::StateStore;
 use platform::sim::Simulation;
-use simulator::layout::Node;
+use simulator::layout::{Layout, Node};
 use simulator::previous::{Previous, REVISION, Revision, Rows};
 use simulator::shape::Shape;
 use simulator_before::cluster as before;
-use simulator_before::shape::Node as NodeBefore;
+use simulator_before::layout::{Layout as LayoutBefore, Node as NodeBefore};
 
 /// The previous revision's code, with its own `Cluster`.
 struct Program(Rc<before::Cluster>);
@@ -25,6 +25,10 @@ fn node(node: Node) -> NodeBefore {
 /// Converts the shape to the previous revision's type and creates its cluster.
 fn program(shape: &Shape, simulation: &Simulation) -> Box<dyn Previous> {
     let mut own = simulator_before::shape::Shape::draw(shape.seed, &[], None, 0);
+    own.layout = match shape.layout {
+        Layout::Apart => LayoutBefore::Apart,
+        Layout::ThreeMachines { disks_each } => LayoutBefore::ThreeMachines { disks_each },
+    };
     own.policy = shape.policy;
     (own.level, own.older) = (shape.level, Vec::new());
     (own.partitions, own.cell_size, own.chunk_capacity) = (shape.partitions, shape.cell_size, shape.chunk_capacity);
@@ -61,7 +65,7 @@ impl Previous for Program {
 
     fn state(&self, index: usize) -> Option<Rows> {
         let mut rows = Rows::new();
-        let read = StateStore::Memory(self.0.state(index)).scan(&[], None, &mut |key, value| {
+        let read = StateStore::in_memory(self.0.state(index)).scan(&[], None, &mut |key, value| {
             rows.push((key.to_vec(), value.to_vec()));
             true
         });
@@ -70,7 +74,7 @@ impl Previous for Program {
 
     fn take_state(&self, index: usize, rows: Rows) {
         self.0.has_started_now(index);
-        let taken = StateStore::Memory(self.0.state(index)).replace(&[rows]);
+        let taken = StateStore::in_memory(self.0.state(index)).replace(&[rows]);
         assert!(taken.is_ok(), "a map takes everything");
     }
 
