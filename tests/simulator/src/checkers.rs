@@ -54,6 +54,8 @@ pub enum Checker {
     Strays,
     /// Compaction and compression do what has room, begin nothing else, and hide frames from older programs (`space`).
     Space,
+    /// Full links and busy processors fail no request, bring no verdict or election, crowd no chunk and waste few bytes (`busy`).
+    Load,
     /// No task panics, spins, or waits for ever.
     Machine,
     /// The same seed gives the same run.
@@ -63,7 +65,7 @@ pub enum Checker {
 }
 
 impl Checker {
-    pub const ALL: [Checker; 24] = [
+    pub const ALL: [Checker; 25] = [
         Checker::Histories,
         Checker::Bytes,
         Checker::Appends,
@@ -85,6 +87,7 @@ impl Checker {
         Checker::References,
         Checker::Strays,
         Checker::Space,
+        Checker::Load,
         Checker::Machine,
         Checker::Replay,
         Checker::Situations,

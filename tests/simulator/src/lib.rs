@@ -12,6 +12,7 @@
 //! checkers know nothing of how the code works; nothing here is drawn from anything but the seed.
 
 mod adapted_shape;
+pub mod busy;
 pub mod checkers;
 pub mod clock;
 pub mod cluster;
@@ -34,6 +35,7 @@ pub mod previous;
 pub mod program;
 pub mod remotes;
 pub mod scale;
+pub mod scarcity;
 pub mod seals;
 pub mod seed;
 pub mod settle;

@@ -88,6 +88,9 @@ struct Args {
     /// Compact and compress on nearly full disks instead, with power cuts at each step.
     #[arg(long)]
     space: bool,
+    /// Offer whole nodes up to ten times what their links or processors carry instead.
+    #[arg(long)]
+    busy: bool,
     /// Run seeds of a model instead: `index`, a volume's index against a map; `tree`, a tree bucket against a
     /// plain tree; `versions`, flat buckets against plain lists of versions.
     #[arg(long, value_parser = ["index", "tree", "versions"])]
@@ -150,6 +153,7 @@ impl Args {
             remotes: self.remotes,
             cold: self.cold,
             space: self.space,
+            busy: self.busy,
         }
     }
 
@@ -169,6 +173,7 @@ impl Args {
             (self.remotes, " REMOTES=1"),
             (self.cold, " COLD=1"),
             (self.space, " SPACE=1"),
+            (self.busy, " BUSY=1"),
         ];
         workloads.into_iter().filter_map(|(is_on, variable)| is_on.then_some(variable)).collect()
     }
@@ -363,9 +368,10 @@ fn take(sum: &mut Sum, report: &Report) {
     sum.operations += report.operations;
     sum.faults += report.faults;
     sum.undecided += report.undecided;
-    sum.short += u64::from(
-        report.virtual_seconds < 60.0 || report.operations < crate::checkers::OPERATIONS_MIN || report.faults < 1,
-    );
+    let is_short =
+        report.virtual_seconds < 60.0 || report.operations < crate::checkers::OPERATIONS_MIN || report.faults < 1;
+    // A busy seed is measured by what its links carry.
+    sum.short += u64::from(is_short && !report.reached.contains_key(crate::busy::MARK));
     for (name, count) in &report.reached {
         *sum.reached.entry(name).or_default() += count;
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use platform::injected::InjectedBug;
 use platform::sim::Simulation;
 
+use crate::busy::shape::Shortage;
 use crate::checkers::{Checker, OPERATIONS_MIN, Report, Violation};
 use crate::cluster::Cluster;
 use crate::faults::Faults;
@@ -15,11 +16,12 @@ use crate::history::linear::{self, Verdict};
 use crate::hosts::Story;
 use crate::layout::{METAS, Node};
 use crate::previous::REVISION;
+use crate::scarcity::Scarcity;
 use crate::seals::SealStory;
 use crate::shape::Shape;
 use crate::space::SpaceStory;
 use crate::workloads::{edits, files, versions, volumes};
-use crate::{moves, settle, situations};
+use crate::{busy, moves, settle, situations};
 
 /// Virtual time after which a seed is given up.
 const LIMIT: Duration = Duration::from_secs(900);
@@ -65,6 +67,8 @@ pub struct Options {
     pub cold: bool,
     /// Compact and compress on nearly full disks (`space`) instead.
     pub space: bool,
+    /// Offer whole nodes more than their links or processors carry (`busy`) instead.
+    pub busy: bool,
 }
 
 impl Options {
@@ -88,8 +92,15 @@ impl Options {
             remotes: crate::remotes::expose(bug),
             cold: crate::remotes::cold_files_expose(bug),
             space: SpaceStory::of_bug(bug).is_some(),
+            busy: Shortage::of_bug(bug).is_some(),
             ..Options::default()
         }
+    }
+
+    /// Whether nothing is asked of the seed's cluster: no bug, no workload, and no other revision.
+    fn is_ordinary(&self) -> bool {
+        let has_workload = self.volumes || self.files || self.versions || self.edits || self.reactors;
+        !has_workload && self.injected.is_empty() && self.profile.is_none() && REVISION.get().is_none()
     }
 
     fn has_recovery(&self) -> bool {
@@ -103,6 +114,10 @@ impl Options {
 }
 
 pub fn run(seed: u64, options: &Options) -> Report {
+    if let Some(shortage) = options.profile.and_then(Shortage::of_bug).or(options.busy.then(|| Shortage::of_seed(seed)))
+    {
+        return busy::run(seed, shortage, &options.injected, options.trace_events);
+    }
     if let Some(story) = options
         .profile
         .and_then(Story::of_bug)
@@ -135,6 +150,9 @@ pub fn run(seed: u64, options: &Options) -> Report {
     if options.nodes || options.has_recovery() {
         return crate::membership::run(seed, options.trace_events, options.injected.clone(), options.has_recovery());
     }
+    if options.is_ordinary() && busy::takes(seed) {
+        return busy::run(seed, Shortage::of_seed(seed), &[], options.trace_events);
+    }
     let mut shape = Shape::draw_with(seed, &options.injected, options.profile, options.trace_events, options.volumes);
     if options.profile.is_none() {
         shape.draw_sick_parts();
@@ -142,6 +160,7 @@ pub fn run(seed: u64, options: &Options) -> Report {
         if REVISION.get().is_none() {
             shape.draw_layout();
             shape.draw_compression();
+            shape.scarcity = Scarcity::draw(seed);
         }
     }
     if options.files {
@@ -169,6 +188,7 @@ fn run_in<F: Future<Output = ()> + 'static>(shape: Shape, story: impl FnOnce(Rc<
     // This is the owning handle: dropping it ends everything in the simulation.
     let simulation = Simulation::new(seed, shape.machine.clone());
     let cluster = Rc::new(Cluster::new(shape, simulation.clone(), crate::nodes::start));
+    cluster.shape.scarcity.apply(&simulation, seed, cluster.shape.layout, &cluster.nodes());
     crate::clock::show(&simulation);
     if let Err(error) = simulation.run(story(cluster.clone()), LIMIT) {
         cluster.violated(Checker::Machine, error.to_string());
@@ -265,6 +285,7 @@ async fn story(cluster: Rc<Cluster>) {
         clock.sleep(Duration::from_secs(1)).await;
     }
     faults.end();
+    cluster.simulation.lift_processor_quotas();
     cluster.upgrade_all();
     tracing::info!("LIVENESS: the faults stop");
     cluster.log_event("the faults stop");

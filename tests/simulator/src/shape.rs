@@ -14,6 +14,7 @@ use types::redundancy::Redundancy;
 use crate::damage::{DAMAGES, Damage};
 use crate::draw::Draw;
 use crate::layout::{CHUNKS, Layout, METAS, Node, ZONES};
+use crate::scarcity::Scarcity;
 use crate::sickness::{RATED_ECHO_BYTES, TINY_ECHO_BYTES};
 use crate::volume_work::VolumeWork;
 
@@ -180,6 +181,7 @@ pub struct Shape {
     pub clock_jump_max: Duration,
     /// The machine: latencies and random faults of network and disks.
     pub machine: SimOptions,
+    pub scarcity: Scarcity,
 }
 
 fn catch_up(draw: &Draw) -> CatchUpConfig {
@@ -338,6 +340,7 @@ impl Shape {
             scrub: Duration::from_secs(meta.between(8, 30)),
             clock_jump_max: Duration::from_secs(3600),
             machine: machine(&draw, injected, trace_events),
+            scarcity: Scarcity::default(),
         };
         // Most seeds move an eighth of the bytes, in as many operations and chunks.
         if Draw::new(seed ^ 0x7369_7a65).chance(0.85) {
@@ -534,6 +537,8 @@ impl Shape {
         for (name, probability) in network.into_iter().filter(|(_, probability)| *probability > 0.0) {
             line.push_str(&format!("; {name} {probability:.4}"));
         }
+        line.extend(self.scarcity.link.map(|link| format!("; {link:?}")));
+        line.extend(self.scarcity.quota.map(|quota| format!("; {quota:?}")));
         if !self.older.is_empty() {
             let names: Vec<String> = self.older.iter().map(|node| node.name()).collect();
             line.push_str(&format!("; {} of the version before", names.join(" ")));

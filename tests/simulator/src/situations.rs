@@ -147,6 +147,7 @@ pub const FAULTS: &[&str] = &[
     "redundancy is changed",
     "seal behind the writer's back",
     "shard that nothing names is left",
+    "task waits for a processor",
     "upgrade is finalized",
     "upgrade waits for an older node",
     "write to an open chunk goes astray",

@@ -195,6 +195,7 @@ fn seeds_that_found_bugs_pass() {
                 remotes: has("--remotes"),
                 cold: has("--cold"),
                 space: has("--space"),
+                busy: has("--busy"),
                 ..Options::default()
             },
         );
@@ -223,6 +224,20 @@ fn injected_bug_is_found_seal_without_fence() {
 fn injected_bugs_around_sick_parts_are_found() {
     is_found(InjectedBug::AckWithoutStraggler, 10);
     is_found(InjectedBug::HandOverWithoutSeal, 10);
+}
+
+#[test]
+fn busy_cluster_is_only_slow_whatever_it_is_short_of() {
+    let options = Options { busy: true, ..Options::default() };
+    let reports: Vec<Report> = (0..20).map(|seed| passes(seed, &options)).collect();
+    assert!(reports.iter().any(|report| report.reached.contains_key("task waits for a processor")));
+    assert_eq!(reports[1].trace_hash, run(1, &options).trace_hash);
+}
+
+#[test]
+fn injected_bugs_of_a_busy_cluster_are_found() {
+    is_found(InjectedBug::OwnQueueBlamesPeer, 10);
+    is_found(InjectedBug::GrantCrowdsOneMachine, 20);
 }
 
 #[test]

@@ -5,6 +5,7 @@ mod load;
 mod rig;
 mod server;
 
+mod full_links;
 mod hanging_disks;
 mod latency;
 mod leaders;

@@ -48,9 +48,18 @@ pub(super) struct Setup {
     pub(super) policy: Redundancy,
     /// Whether echoes have their real size, which costs processor time.
     pub(super) has_rates: bool,
+    /// The least time of an operation of a healthy disk.
+    pub(super) disk_time: Duration,
 }
 
-pub(super) const THREE: Setup = Setup { seed: 1, machines: 3, disks_each: 1, policy: COPIES, has_rates: false };
+pub(super) const THREE: Setup = Setup {
+    seed: 1,
+    machines: 3,
+    disks_each: 1,
+    policy: COPIES,
+    has_rates: false,
+    disk_time: Duration::from_micros(200),
+};
 pub(super) const THREE_STRIPED: Setup = Setup { disks_each: 2, policy: STRIPES, ..THREE };
 
 impl Setup {
@@ -62,11 +71,12 @@ impl Setup {
     pub(super) fn run<T: 'static>(self, story: impl AsyncFnOnce(Rc<Rig>) -> T + 'static) -> T {
         // Latencies vary little, so that the percentiles of two runs can be compared.
         let narrow = (Duration::from_micros(200), Duration::from_micros(230));
+        let disk = (self.disk_time, self.disk_time + Duration::from_micros(30));
         let options = SimOptions {
             net_delay: narrow,
-            disk_read: narrow,
-            disk_write: narrow,
-            disk_flush: narrow,
+            disk_read: disk,
+            disk_write: disk,
+            disk_flush: disk,
             database_work_max: narrow.1,
             trace_events: 0,
             ..SimOptions::default()

@@ -79,7 +79,8 @@ fn slow_disk_is_healthy_after_thirty_seconds_and_after_sixty_if_it_has_relapsed(
 
 #[test]
 fn disk_at_15_ms_neither_gets_a_verdict_nor_loses_one() {
-    THREE.run(async |rig| {
+    // Beside much quicker disks it would be slow.
+    Setup { disk_time: Duration::from_millis(1), ..THREE }.run(async |rig| {
         // Only probes use the disk. A durable write is two operations of a simulated disk, and would be over the limit.
         let [_, sick, _] = rig.voters().await;
         let middling = DiskFault::SlowInTurn(Duration::from_millis(15));
@@ -89,6 +90,18 @@ fn disk_at_15_ms_neither_gets_a_verdict_nor_loses_one() {
         rig.sole_finding("disk_slow").await;
         rig.disk_fault(sick, 0, middling);
         assert_eq!(watch(&rig, MINUTE).await, [["disk_slow"]]);
+    });
+}
+
+#[test]
+fn nvme_disk_gets_a_verdict_at_a_hundred_times_its_peers_but_not_below_2_ms() {
+    Setup { disk_time: Duration::from_micros(20), ..THREE }.run(async |rig| {
+        let [leader, sick, _] = rig.voters().await;
+        Load::start(&rig, leader, SMALL_REQUESTS).await;
+        rig.disk_fault(sick, 0, DiskFault::SlowInTurn(Duration::from_micros(700)));
+        has_no_verdict_for(&rig, 2 * NOTICE).await;
+        rig.disk_fault(sick, 0, DiskFault::SlowInTurn(Duration::from_micros(3500)));
+        assert_eq!(rig.sole_finding("disk_slow").await.disk, Some(rig.disk(sick, 0).await));
     });
 }
 

@@ -1,0 +1,93 @@
+//! The whole nodes of a busy seed, put together as `bixi server` does, without its listeners.
+
+use std::error::Error;
+use std::rc::Rc;
+use std::time::Duration;
+
+use chunkserver::store::config::StoreConfig;
+use client::blob::BlobConfig;
+use client::object::Objects;
+use metaserver::server::MetaServer;
+use node::NodeError;
+use node::gateways::ChunkLayer;
+use node::gateways::reactors::ClientStack;
+use node::membership::founding::{self, NodeOptions};
+use node::membership::supervisor::ReplicaSettings;
+use node::startup::local_node::{LocalNode, NodeConfig};
+use node::startup::storage::Storage;
+use node::stores::StoreSettings;
+use platform::Platform;
+use types::redundancy::Redundancy;
+
+use crate::membership::machine;
+use crate::membership::site::{Machine, Site};
+
+/// One stripe of `ec:4+2`. All large requests are multiples of it, so that none leaves a rest that is stored as copies.
+pub(super) const APPEND_BYTES: usize = 256 << 10;
+
+const POLL: Duration = Duration::from_millis(100);
+
+pub(super) struct WholeNode {
+    pub stack: ClientStack,
+    storage: Storage,
+    _node: LocalNode,
+}
+
+impl WholeNode {
+    pub fn platform(&self) -> &Platform {
+        self.stack.meta.platform()
+    }
+}
+
+/// Founds the cluster and starts a node on each machine. Returns when three of them vote.
+pub(super) async fn found(site: &Site, policy: Redundancy) -> Result<Vec<Rc<WholeNode>>, Box<dyn Error>> {
+    let mut nodes: Vec<Rc<WholeNode>> = Vec::new();
+    for machine in &site.machines {
+        let name = &machine.name;
+        let options =
+            NodeOptions { name: Some(name.clone()), internal: format!("{name}:7000"), ..NodeOptions::default() };
+        let command = site.simulation.node(name);
+        match nodes.first().and_then(|founder| founder.storage.node_service.as_ref()) {
+            Some(founder) => _ = founding::join(&command, &founder.token(1).await?, &machine.dirs, options).await?,
+            None => _ = founding::init(&command, &machine.dirs, options).await?,
+        }
+        let platform = site.simulation.node(name);
+        let node = platform.tasks().spawn(start(platform.clone(), config(machine, policy))).await??;
+        machine.serving.replace(Some(node.storage.replicas.clone()));
+        nodes.push(Rc::new(node));
+    }
+    while leader(site).is_none_or(|leader| leader.replica().voters().len() < 3) {
+        site.simulation.platform().clock().sleep(POLL).await;
+    }
+    Ok(nodes)
+}
+
+pub(super) fn replicas(site: &Site) -> impl Iterator<Item = MetaServer> {
+    site.machines.iter().filter_map(|machine| machine.serving.borrow().as_ref()?.servers().pop())
+}
+
+pub(super) fn leader(site: &Site) -> Option<MetaServer> {
+    replicas(site).filter(|server| server.replica().is_leader()).max_by_key(|server| server.replica().term())
+}
+
+fn config(machine: &Rc<Machine>, policy: Redundancy) -> NodeConfig {
+    let small = machine::config(machine);
+    // The log is kept as long as a server keeps it, or a follower behind a full link would need a snapshot.
+    let replicas =
+        ReplicaSettings { segment_size: 1 << 20, ..ReplicaSettings::new(machine.clone(), machine.times.get()) };
+    let stores = StoreSettings { config: StoreConfig { slot_size: 1 << 20, ..small.stores.config }, scrub: None };
+    NodeConfig { redundancy: Some(policy), replicas, stores, ..small }
+}
+
+async fn start(platform: Platform, config: NodeConfig) -> Result<WholeNode, NodeError> {
+    let (node, port) = LocalNode::open(&platform, &config).await?;
+    let storage = Storage::start(&platform, &config, &node, port, &[]).await?;
+    let registered = storage.register(&config, &node).await?;
+    let meta = storage.meta.clone();
+    // Without a cache, every download reaches the disks.
+    let chunks = ChunkLayer::new(&meta, 0);
+    chunks.spawn_executor(&meta);
+    let blobs = BlobConfig { append_unit: APPEND_BYTES, ..BlobConfig::new(registered.policy, 3) };
+    let objects = Objects::new(meta.clone(), chunks.writer.clone(), chunks.reader.clone(), &registered.cluster, blobs);
+    Ok(WholeNode { stack: ClientStack { meta, chunks, objects }, storage, _node: node })
+}

@@ -1,0 +1,119 @@
+//! Background work on links that clients keep full: it ends, and leaves them their share.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use platform::fault::DiskFault;
+use platform::sim::Link;
+use proto::members::DrainDisks;
+use proto::operations::Body;
+use proto::rows::{ChunkRow, DiskState};
+use simulator::content::content;
+use simulator::inspect;
+use types::ids::Partition;
+
+use super::load::put;
+use super::rig::{REBUILD_DELAY, Rig, SECOND, Setup, THREE};
+
+const LINK: Link = Link { bytes_per_s: 4_000_000, queue: Duration::from_millis(20) };
+const UPLOAD_BYTES: usize = 1 << 20;
+const UPLOADS_AT_ONCE: usize = 4;
+/// Repair has 0.3 of a link by default, and clients use 0.8 of the rest.
+const CLIENTS_SHARE_MIN: f64 = 0.56;
+
+#[test]
+fn clients_keep_their_share_of_a_full_link_beside_a_repair_which_ends() {
+    Setup { disks_each: 2, ..THREE }.run(async |rig| {
+        let [leader, other, repaired] = rig.voters().await;
+        let stored = store_sealed_chunks(&rig, leader).await;
+        let disk = rig.disk(repaired, 1).await;
+        let is_whole = |row: &ChunkRow| row.shards.iter().filter(|shard| !shard.bad && shard.disk != disk).count() == 3;
+        let is_repaired = async || {
+            let chunks = inspect::chunks(&rig.metadata().await);
+            stored.iter().filter_map(|chunk| chunks.get(chunk)).all(is_whole)
+        };
+        assert!(!is_repaired().await);
+        set_links(&rig);
+        rig.disk_fault(repaired, 1, DiskFault::Hangs);
+        rig.sleep(REBUILD_DELAY - 15 * SECOND).await;
+
+        // Each of two machines sends half of its bytes to the third, so all links that the repair needs are full.
+        let uploads = fill_links(&rig, &[leader, other]);
+        rig.sleep(3 * SECOND).await;
+        uploads.set(0);
+        let is_lost = async || inspect::disks(&rig.metadata().await)[&disk].state() != DiskState::In;
+        let waited = rig.within(30 * SECOND, "the disk is given up", is_lost).await;
+        let alone = f64::from(uploads.take()) / waited.as_secs_f64();
+        let took = rig.within(120 * SECOND, "the repair ends", is_repaired).await;
+        let beside = f64::from(uploads.take()) / took.as_secs_f64();
+        println!("{alone:.2} uploads a second, and {beside:.2} beside a repair of {took:?}");
+        assert!(beside >= CLIENTS_SHARE_MIN * alone);
+    });
+}
+
+#[test]
+fn refill_of_a_replica_over_a_full_link_ends() {
+    Setup { machines: 4, ..THREE }.run(async |rig| {
+        let voters = rig.voters().await;
+        let [leader, leaving, _] = voters;
+        let spare = (0..4).find(|machine| !voters.contains(machine)).expect("a machine without a replica");
+        rig.on(leader, async |server| {
+            // These bodies are part of the metadata.
+            for number in 0..1000 {
+                put(&server, &number.to_string(), content(8 * number, 8 << 10)).await;
+            }
+        })
+        .await;
+        set_links(&rig);
+        let uploads = fill_links(&rig, &[leader]);
+        let drain = DrainDisks { disks: vec![rig.disk(leaving, 0).await], draining: true };
+        rig.server(leader).stack.meta.command(Partition(0), Body::DrainDisks(drain)).await.expect("a drain");
+        let votes = async || {
+            let voters = rig.metadata().await.replica().voters();
+            rig.server(spare).storage.replicas.servers().iter().any(|new| voters.contains(&new.replica().raft_id()))
+        };
+        rig.within(90 * SECOND, "the new replica votes", votes).await;
+        assert!(uploads.get() > 0);
+        assert_eq!(rig.leader().await, leader);
+    });
+}
+
+fn set_links(rig: &Rig) {
+    (0..rig.setup.machines).for_each(|machine| rig.simulation().set_link(rig.name(machine), LINK));
+}
+
+/// Returns the numbers of the chunks.
+async fn store_sealed_chunks(rig: &Rig, machine: usize) -> Vec<u64> {
+    let mut used = Vec::new();
+    for number in 0..16 {
+        rig.on(machine, async move |server| put(&server, &format!("old-{number}"), content(8, 3 << 20)).await).await;
+        let chunks = inspect::chunks(&rig.metadata().await).into_iter();
+        used = chunks.filter(|(_, row)| row.live_bytes > 0).map(|(chunk, _)| chunk).collect();
+        let meta = rig.server(machine).stack.meta.clone();
+        for sealed in join_all(used.iter().map(|chunk| meta.seal(*chunk, false))).await {
+            sealed.expect("a seal");
+        }
+    }
+    used
+}
+
+/// Uploads without a pause from each of the machines. Returns a count of the uploads.
+fn fill_links(rig: &Rig, machines: &[usize]) -> Rc<Cell<u32>> {
+    let count = Rc::new(Cell::new(0));
+    for machine in machines.repeat(UPLOADS_AT_ONCE) {
+        let server = rig.server(machine);
+        let count = count.clone();
+        rig.server(machine).platform().tasks().spawn(async move {
+            let platform = server.platform();
+            let bytes = content(8, UPLOAD_BYTES);
+            loop {
+                let _timer = platform.meters().s3.start(platform.clock());
+                put(&server, &platform.random().next_u64().to_string(), bytes.clone()).await;
+                count.update(|count| count + 1);
+            }
+        });
+    }
+    count
+}
