@@ -164,6 +164,14 @@ class Machine(Server):
         self.run("cluster", "set-redundancy", policy, "--yes")
         wait_for(f"new data is {policy}", lambda: self.status()["redundancy"] == policy)
 
+    def wait_for_redundancy(self, policy: str) -> None:
+        """A node hears of a change with its next heartbeat. Until then its uploads begin with the redundancy of before."""
+
+        def states() -> set:
+            return {task["state"] for task in self.ask("task", "list")["tasks"] if task["name"] == "object-redundancy"}
+
+        wait_for(f"{self.name} writes {policy}", lambda: states() == {f"redundancy is {policy}"}, pause=0.1)
+
     def write_volume(self, name: str, content: bytes) -> None:
         client = Nbd(self.nbd).go(name)
         client.write(0, content)

@@ -132,12 +132,15 @@ class BusyLoad:
         self.s3[gateway].send("PUT", key, content(key, size))
         self.objects[key] = size
 
-    def add_uploads(self, gateway: str, count: int, size: int = LARGE, shares_link: bool = False) -> None:
+    def add_uploads(self, gateway: str, count: int, size: int = LARGE, shares_link: bool = False, pause_s: float = 0) -> None:
         needs = needs_of_writing(gateway, self.redundancy) + collections.Counter({Link(gateway, "in"): shares_link})
-        self.add(count, Client("PUT", size, needs, lambda key: self.put(gateway, key, size), None if shares_link else gateway))
+        machine = None if shares_link else gateway
+        self.add(count, Client("PUT", size, needs, lambda key: self.put(gateway, key, size), machine, pause_s))
 
     def add_downloads(self, gateway: str, count: int, size: int = LARGE, shares_link: bool = False, pause_s: float = 0) -> None:
-        keys = [f"stored-{size}-{number}" for number in range(8)]
+        """Large ones that share the link fill both of its directions. So many are stored that no cache serves one."""
+        is_fetched = shares_link and size == LARGE
+        keys = [f"stored-{size}-{number}" for number in range(32 if is_fetched else 8)]
         for key in keys:
             self.put(gateway, key, size)
         turns = itertools.cycle(keys)
@@ -146,7 +149,7 @@ class BusyLoad:
             key = next(turns)
             assert self.s3[gateway].send("GET", key) == content(key, size), f"{key} has changed"
 
-        needs = {Link(gateway, "out"): shares_link}
+        needs = {Link(gateway, "out"): shares_link, Link(gateway, "in"): is_fetched * (1 - STORED_SHARE[self.redundancy])}
         self.add(count, Client("GET", size, needs, get, None if shares_link else gateway, pause_s))
 
     def add_volume_writes(self, owner, count: int, size: int, pause_s: float = 0) -> None:

@@ -63,6 +63,7 @@ class Hardware:
             try:
                 for node in nodes:
                     node.keep_key()
+                    node.wait_for_redundancy(redundancy)
                 yield nodes
             finally:
                 # A process cannot end while its disk hangs.

@@ -142,7 +142,8 @@ def test_load_only_slows_clients_down(tmp_path, case, redundancy):
         cluster.case.add_s3(cluster.load, cluster.gateway.name)
         add_guest_and_mount(cluster.load, cluster.gateway, cluster.tree)
         cluster.limit()
-        cluster.assert_stays_healthy(counts_bytes=True)
+        # A shared link carries little outwards until the first bodies have come in, and little inwards while the last ones leave.
+        cluster.assert_stays_healthy(SECONDS * (3 if cluster.case.shares_link else 1), counts_bytes=True)
 
 
 @long
@@ -189,7 +190,8 @@ def test_all_nodes_wait_for_one_host_that_reads(tmp_path):
         load, gateway = cluster.load, cluster.gateway
         load.add_file_reads(cluster.tree, HOST, UPLOADS, SECONDS)
         load.add_volume_writes(gateway, **LIGHT)
-        load.add_uploads(gateway.name, 1, MIB)
+        # Light, or the fullest link would be the gateway's, which also carries an unknown part of the reads.
+        load.add_uploads(gateway.name, 1, MIB, pause_s=1)
         cluster.limit()
         cluster.assert_stays_healthy()
 

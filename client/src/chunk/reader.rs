@@ -284,8 +284,10 @@ impl ChunkReader {
         }
     }
 
-    fn hedge_after(&self) -> Duration {
-        (Duration::from_micros(self.0.usual_us.get()) * HEDGE_FACTOR).clamp(HEDGE_MIN, HEDGE_MAX)
+    /// A full link loses packets, so any read may stand still for as long as others wait in its queue.
+    fn hedge_after(&self, watch: &Watch) -> Duration {
+        let usual = Duration::from_micros(self.0.usual_us.get());
+        (usual * HEDGE_FACTOR).max(watch.recent_queueing()).clamp(HEDGE_MIN, HEDGE_MAX)
     }
 
     async fn timed(
@@ -331,7 +333,7 @@ impl ChunkReader {
         // Fast path: the first copy answers in time.
         let mut first = Box::pin(self.timed(chunk, first, offset, len, watch));
         let mut running = FuturesUnordered::new();
-        match watch.timeout(self.hedge_after(), &mut first).await {
+        match watch.timeout(self.hedge_after(watch), &mut first).await {
             Ok(Ok(bytes)) => return Ok(bytes),
             Ok(Err(why)) => last = why,
             Err(_) => {
@@ -349,7 +351,7 @@ impl ChunkReader {
                     None => return Err(last),
                 }
             }
-            match watch.timeout(self.hedge_after(), running.next()).await {
+            match watch.timeout(self.hedge_after(watch), running.next()).await {
                 Ok(Some(Ok(bytes))) => return Ok(bytes),
                 Ok(Some(Err(why))) => last = why,
                 Ok(None) => {}
@@ -403,7 +405,10 @@ impl ChunkReader {
                 let watch = &self.0.meta.peers().watch();
                 let read = pin!(self.timed(chunk, shard, run.start, run.end - run.start, watch));
                 // Well past the usual latency, reconstruction from the others is quicker than waiting.
-                watch.timeout(self.hedge_after() * 2, read).await.unwrap_or_else(|_| Err("shard is slow".to_owned()))
+                watch
+                    .timeout(self.hedge_after(watch) * 2, read)
+                    .await
+                    .unwrap_or_else(|_| Err("shard is slow".to_owned()))
             }
         });
         let answers = futures_util::future::join_all(reads).await;
@@ -466,7 +471,7 @@ impl ChunkReader {
         while present.len() < needed {
             running.extend(order.by_ref().take(needed.saturating_sub(present.len() + running.len())).map(ask));
             let answer = match order.peek() {
-                Some(_) => watch.timeout(self.hedge_after(), running.next()).await,
+                Some(_) => watch.timeout(self.hedge_after(watch), running.next()).await,
                 None => Ok(running.next().await),
             };
             match answer {

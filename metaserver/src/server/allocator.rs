@@ -127,7 +127,8 @@ impl Allocator {
         Ok(pool)
     }
 
-    /// See [`DiskView::around_sick`]. The disks that have a verdict are added to those that the writer calls sick.
+    /// See [`DiskView::around_sick`]. The disks that have a verdict are added to those that the writer calls sick, and
+    /// those of a machine that is only busy are taken away.
     pub(crate) fn around_sick(
         &self,
         wanted: &Requirements<'_>,
@@ -135,10 +136,15 @@ impl Allocator {
         accepts_copies: bool,
     ) -> Result<Detour, MetaServerError> {
         let table = self.context.disk_table()?;
+        let now = self.context.platform.clock().now();
         let judged = self.context.verdicts().slow_disks_for(&ask.node, &table);
+        let is_merely_busy = |disk: &u64| {
+            table.rows.get(disk).is_some_and(|row| self.context.verdicts().is_merely_busy(*disk, row, now))
+        };
+        let sick = Vec::from_iter(ask.sick.iter().filter(|disk| !is_merely_busy(disk)).chain(&judged).copied());
         let trusts_doubts = self.context.platform.injected(InjectedBug::GrantCrowdsOneMachine);
         let doubtful = if trusts_doubts { &[][..] } else { &ask.doubtful };
-        let unwell = Unwell { sick: &[&ask.sick[..], &judged].concat(), judged: &judged, doubtful };
+        let unwell = Unwell { sick: &sick, judged: &judged, doubtful };
         Ok(self.view(&table, &self.context.liveness_of_term()).around_sick(wanted, &unwell, accepts_copies))
     }
 

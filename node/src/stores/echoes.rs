@@ -2,7 +2,7 @@
 //! machine's link carries beside them.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -20,6 +20,9 @@ use types::ids::StoreId;
 const TRIES: usize = 3;
 /// No verdict depends on how far below this a round trip is, so no further echo is sent.
 const QUICK: Duration = Duration::from_millis(5);
+/// Further echoes only rule out an outlier, and would take 6 % of a link of 100 Mbit/s. So none follows one that takes at most this
+/// percentage of the last result.
+const USUAL_PERCENT: u32 = 150;
 /// All echoes to one node end within this time, so that the next heartbeat has their result. Only one whose bytes still move takes longer.
 const PATIENCE: Duration = Duration::from_millis(900);
 /// A heartbeat waits this long for the counters of the link.
@@ -30,8 +33,8 @@ static PAYLOAD: [u8; 64 << 10] = [0; 64 << 10];
 
 pub(super) struct Echoes {
     peers: Peers,
-    /// The addresses whose connections are kept for the next turn.
-    connected: RefCell<BTreeSet<String>>,
+    /// The addresses whose connections are kept for the next turn, each with its last round trip.
+    connected: RefCell<BTreeMap<String, Option<Duration>>>,
     /// By node: when its measurement began.
     running: RefCell<BTreeMap<String, Instant>>,
     results: RefCell<BTreeMap<String, EchoResult>>,
@@ -81,8 +84,8 @@ impl Echoes {
         if connected.len() > CONNECTIONS_MAX {
             connected.clear();
         }
-        connected.extend(targets.iter().map(|target| target.address.clone()));
-        self.peers.keep_connections(TrafficClass::Echo, |address| connected.contains(address));
+        targets.iter().for_each(|target| _ = connected.entry(target.address.clone()).or_default());
+        self.peers.keep_connections(TrafficClass::Echo, |address| connected.contains_key(address));
         for target in targets.into_iter().filter(|target| !self.running.borrow().contains_key(&target.node)) {
             self.running.borrow_mut().insert(target.node.clone(), self.peers.platform().clock().now());
             let this = Rc::clone(self);
@@ -99,11 +102,13 @@ impl Echoes {
         let clock = self.peers.platform().clock();
         let deadline = clock.now() + PATIENCE;
         let payload = Bytes::from_static(PAYLOAD.get(..target.len_bytes as usize).unwrap_or(&PAYLOAD));
+        let last = self.connected.borrow().get(&target.address).copied().flatten();
+        let enough = QUICK.max(last.unwrap_or_default() * USUAL_PERCENT / 100);
         let mut best: Option<Duration> = None;
         for _ in 0..TRIES {
             let began = clock.now();
             let timeout = deadline.saturating_since(began);
-            if best.is_some_and(|best| best < QUICK || best > timeout) {
+            if best.is_some_and(|best| best < enough || best > timeout) {
                 break;
             }
             let request = self.peers.new_request();
@@ -114,6 +119,7 @@ impl Echoes {
                 Err(_) => break,
             }
         }
+        self.connected.borrow_mut().entry(target.address.clone()).and_modify(|last| *last = best);
         let round_trip_us = best.map(|best| best.as_micros() as u64);
         Some(EchoResult { node: target.node.clone(), round_trip_us })
     }

@@ -187,6 +187,10 @@ impl LinkJudge {
         Some(self.machines.get(node)?.alive.as_ref()?.end)
     }
 
+    pub(super) fn keeps_lagging(&self, node: &str, now: Instant) -> bool {
+        self.machines.get(node).is_some_and(|machine| machine.load.keeps_lagging(now))
+    }
+
     /// Whether a machine or one of its links is sick, or is on its way there.
     pub(super) fn is_suspect(&self, node: &str) -> bool {
         self.machines.get(node).is_some_and(|machine| machine.track.is_suspect() || !machine.suspects.is_empty())

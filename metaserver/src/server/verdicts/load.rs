@@ -11,6 +11,9 @@ const REMEMBERED_FOR: Duration = Duration::from_millis(3500);
 /// An echo gets no answer after 900 ms, and a lag of this much can delay its several steps that long.
 const SILENCING_LAG_US: u64 = 225_000;
 
+/// With this much lag a healthy machine may keep an append waiting for as long as a straggler does.
+const STRAGGLING_LAG_US: u64 = 50_000;
+
 /// The reports of one machine.
 #[derive(Default)]
 pub(super) struct RecentLoad(VecDeque<(Instant, Load)>);
@@ -19,6 +22,12 @@ impl RecentLoad {
     pub(super) fn record(&mut self, load: Load, now: Instant) {
         self.0.retain(|(came, _)| now < *came + REMEMBERED_FOR);
         self.0.push_back((now, load));
+    }
+
+    /// Whether its last two reports, both recent, show a process that is short of processor time.
+    pub(super) fn keeps_lagging(&self, now: Instant) -> bool {
+        let lags = |(came, load): &&(Instant, Load)| now < *came + REMEMBERED_FOR && load.lag_us >= STRAGGLING_LAG_US;
+        self.0.iter().rev().take(2).filter(lags).count() == 2
     }
 
     pub(super) fn highest(&self, now: Instant) -> Load {

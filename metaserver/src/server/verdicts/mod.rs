@@ -133,6 +133,11 @@ impl Verdicts {
         self.listed.iter().any(|verdict| verdict.affects(&row.node, disk))
     }
 
+    /// Whether a writer may have found the disk slow only because its machine is short of processor time.
+    pub(crate) fn is_merely_busy(&self, disk: u64, row: &DiskRow, now: Instant) -> bool {
+        self.links.keeps_lagging(&row.node, now) && !self.affects(disk, row)
+    }
+
     /// Like [`Verdicts::affects`], but a single slow measure is enough.
     pub(crate) fn suspects(&self, disk: u64, row: &DiskRow) -> bool {
         self.affects(disk, row) || self.disks.is_suspect(disk) || self.links.is_suspect(&row.node)

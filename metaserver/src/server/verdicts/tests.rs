@@ -283,3 +283,15 @@ fn writer_goes_around_its_own_slow_disk_but_not_around_its_own_slow_machine() {
     cluster.after(3);
     assert_eq!(avoided(&cluster), [vec![1], vec![1]]);
 }
+
+#[test]
+fn machine_is_merely_busy_while_it_keeps_lagging_and_has_no_verdict() {
+    let mut cluster = Cluster { load: |node| lagging(if node == 1 { 80_000 } else { 0 }), ..Cluster::new(3) };
+    let is_busy_after = |cluster: &mut Cluster, seconds| {
+        cluster.after(seconds);
+        cluster.verdicts.is_merely_busy(1, &cluster.table.rows[&1], cluster.now)
+    };
+    assert_eq!([1, 1, 9].map(|seconds| is_busy_after(&mut cluster, seconds)), [false, true, true]);
+    cluster.disk_us = |disk| Some(if disk == 1 { 200_000 } else { QUICK });
+    assert!(!is_busy_after(&mut cluster, 3));
+}

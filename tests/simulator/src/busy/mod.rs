@@ -154,6 +154,9 @@ impl Story {
 
     /// Describes a chunk that has more shards on one machine than an even spread gives. Such a spread survives the loss of
     /// any machine. After a stall only a chunk with all its shards on one machine counts.
+    ///
+    /// A machine that alone is short of processor time straggles until its heartbeats have said so. Chunks may go around it
+    /// meanwhile, and must still survive the loss of any machine.
     fn crowding(&self) -> Option<String> {
         let leader = nodes::leader(&self.site)?;
         let disks = inspect::disks(&leader);
@@ -165,9 +168,8 @@ impl Story {
             let most = machines.iter().map(|one| machines.iter().filter(|other| *other == one).count()).max()?;
             let is_crowded = match is_stalled {
                 true => most == machines.len(),
-                false => {
-                    most > policy.shards().div_ceil(self.shape.machine_count) || machines.len() - most < policy.needed()
-                }
+                false if machines.len() - most < policy.needed() => true,
+                false => self.shape.throttled.len() != 1 && most > policy.shards().div_ceil(self.shape.machine_count),
             };
             is_crowded.then(|| format!("chunk {chunk} of {policy} has its shards on {machines:?}"))
         })
