@@ -144,13 +144,15 @@ impl Pieces {
         calls: impl Iterator<Item = impl Future<Output = Result<T, CallError>>>,
     ) -> Answers<T> {
         let Pacing { shards, window, .. } = &*self.pacing;
+        // A disk's turn does not last, so the link comes first.
+        self.wait_for_link().await;
         let pauses = self.wait_for_turn(disk, request, bytes).await? == Admission::OlderStore && shards.is_busy();
         if !pauses && !shards.disks().is_slow(disk) {
             let _permit = window.enter().await;
+            // The pieces ahead of it in the window may have used up the share.
             self.wait_for_link().await;
             return Ok(join_all(calls).await);
         }
-        self.wait_for_link().await;
         // On a slow disk, the last of several requests at once would time out.
         let mut answers = Vec::new();
         for call in calls {

@@ -132,7 +132,7 @@ impl Shards {
         let began = clock.now();
         let called = self.call(shard.disk, options, body, payload, APPEND_TIMEOUT).await;
         // Timeouts count too: they are the strongest sign of a slow disk.
-        let has_queued = options.watch.is_some_and(Watch::has_excused);
+        let has_queued = options.watch.is_some_and(Watch::has_waited_here);
         if called.is_ok() && !has_queued || matches!(called, Err(CallError::TimedOut { .. })) {
             self.disks.note_append(shard.disk, clock.now().saturating_since(began));
         }

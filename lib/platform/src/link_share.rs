@@ -10,6 +10,8 @@ use crate::shared::Shared;
 
 /// Without a client for this long, background work has the whole link.
 const CLIENTS_LINGER: Duration = Duration::from_secs(1);
+/// All background work together gets the share of its highest rank, until that has not asked for this long.
+const SHARE_LINGERS: Duration = Duration::from_secs(3);
 /// A transfer may be long because of the link at its other end, so it holds back all others for this long at most.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
@@ -35,8 +37,9 @@ struct Account {
     by_direction: [Usage; 2],
     clients_until: Instant,
     clients_wait_until: Instant,
-    /// There is no limit until some work has asked for its turn.
+    /// The highest share that work has lately asked for, and when. There is no limit until some work has asked.
     thousandths: Option<u32>,
+    share_asked: Instant,
 }
 
 #[derive(Default)]
@@ -93,7 +96,10 @@ impl LinkShare {
     /// How long work that may have `thousandths` of the link must wait before it asks again. Zero if it is its turn.
     pub fn wait_for(&self, thousandths: u32, now: Instant) -> Duration {
         let mut account = self.0.lock();
-        account.thousandths = Some(thousandths);
+        if Some(thousandths) >= account.thousandths || now >= account.share_asked + SHARE_LINGERS {
+            account.thousandths = Some(thousandths);
+            account.share_asked = now;
+        }
         let [out, into] = &account.by_direction;
         out.free_at.max(into.free_at).min(account.clients_until).saturating_since(now)
     }
@@ -118,6 +124,7 @@ mod tests {
                     wait => now = now + wait,
                 }
             }
+            let _of_a_lower_rank = share.wait_for(100, now);
             let transfer = share.begin_transfer(Direction::Out, now);
             now = now + MS * 600 * (rivals.unwrap_or(0) + 1);
             rivals.inspect(|rivals| share.count_client_bytes(Direction::Out, 600 * u64::from(*rivals), now));

@@ -265,10 +265,11 @@ fn golden_bytes_of_a_request_and_a_refusal() {
         background: false,
     };
     assert_golden(
-        RequestMessage { body: Some(Request::Append(append)), incarnation: 0 },
+        RequestMessage { body: Some(Request::Append(append)), ..RequestMessage::default() },
         "0a0e0a07080710820218021003188020",
     );
-    let reserve = RequestMessage { body: Some(Request::Append(Append { reserve: true, ..append })), incarnation: 0 };
+    let reserve =
+        RequestMessage { body: Some(Request::Append(Append { reserve: true, ..append })), ..RequestMessage::default() };
     assert_golden(reserve, "0a100a070807108202180210031880202001");
     let failure = Failure { hint: 5, ..Failure::new(class::REFETCH, code::FENCED, "old") };
     assert_golden(AnswerMessage { body: Some(Answer::Failed(failure)), incarnation: 0 }, "0a0b080310021a036f6c642005");

@@ -24,6 +24,9 @@ use crate::wire::{Incoming, Outgoing, WireError};
 /// Requests that may wait for the socket.
 const QUEUE_MAX: usize = 1024;
 
+/// The number of a frame that is no call. Calls count from 1.
+const NOTICE: u64 = 0;
+
 /// A reply, and the incarnation of its sender.
 pub(crate) struct Answered {
     pub reply: Reply,
@@ -95,7 +98,7 @@ impl Connection {
         let sender_socket = Rc::clone(&socket);
         let sender_calls = Rc::clone(&calls);
         let sender = platform.tasks().spawn(async move {
-            let is_wanted = |call, end| sender_calls.begin_writing(call, end);
+            let is_wanted = |call, end| call == NOTICE || sender_calls.begin_writing(call, end);
             if let Err(error) = sender_socket.write_queued(&mut outgoing, is_wanted).await {
                 tracing::debug!(%error, "sending side of a connection ended");
             }
@@ -159,7 +162,7 @@ impl Connection {
             return Err(WireError::Closed);
         }
         self.calls.waiting.borrow_mut().insert(call, Waiting { answer, request_end: None });
-        let forget = Forget { calls: &self.calls, call };
+        let forget = Forget { connection: self, call };
         on_begin(&self.calls, call);
         let frame = Outgoing {
             kind: FrameKind::Request,
@@ -177,6 +180,25 @@ impl Connection {
         drop(forget);
         reply
     }
+
+    /// Tells the peer to keep a large answer. Otherwise each hedge on a full link would add to the queue that has caused it.
+    fn abandon(&self, call: u64) {
+        if self.calls.socket.upgrade().is_none_or(|socket| socket.class() != TrafficClass::LargeReads) {
+            return;
+        }
+        let notice = Outgoing {
+            kind: FrameKind::Request,
+            cluster: self.cluster,
+            store: StoreId(0),
+            call: NOTICE,
+            request: RequestId(0),
+            deadline_ms: 0,
+            message: proto::encode(&RequestMessage { abandoned_call: Some(call), ..RequestMessage::default() }),
+            payload: Bytes::new(),
+        };
+        // Without the notice the answer comes, and is dropped here.
+        let _ = self.queue.try_send(notice);
+    }
 }
 
 impl Calls {
@@ -186,7 +208,7 @@ impl Calls {
         let socket = self.socket.upgrade()?;
         let flow = socket.flow();
         Some(Progress {
-            class: socket.class.get(),
+            class: socket.class(),
             flow,
             is_delivered: request_end.is_some_and(|end| end <= flow.delivered_bytes),
             last_answered: self.last_answered.get(),
@@ -203,6 +225,9 @@ impl Calls {
     fn answer(&self, frame: Incoming, now: Instant) {
         let call = frame.header.call;
         self.heard.set(now);
+        if call == NOTICE {
+            return;
+        }
         self.last_answered.set(call);
         self.highest_answered.update(|highest| highest.max(call));
         let waiting = self.waiting.borrow_mut().remove(&call);
@@ -221,12 +246,15 @@ impl Calls {
 
 /// Takes a call out of the table when its caller stops waiting.
 struct Forget<'a> {
-    calls: &'a Calls,
+    connection: &'a Connection,
     call: u64,
 }
 
 impl Drop for Forget<'_> {
     fn drop(&mut self) {
-        self.calls.waiting.borrow_mut().remove(&self.call);
+        let unanswered = self.connection.calls.waiting.borrow_mut().remove(&self.call);
+        if unanswered.is_some_and(|waiting| waiting.request_end.is_some()) {
+            self.connection.abandon(self.call);
+        }
     }
 }

@@ -20,7 +20,9 @@ use crate::watch::Watch;
 
 /// The longest wait for a stream, and again for its handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// After a failed connect the address is not tried again for this long.
+/// A handshake also gets this many times as long as its stream took, because a full link may have a long queue.
+const HANDSHAKE_ROUND_TRIPS: u32 = 3;
+/// After a refused connect the address is not tried again for this long.
 const CONNECT_PAUSE: Duration = Duration::from_millis(200);
 /// A connection that has been silent for this long, and all through a call that timed out, is
 /// given up: its other end may be gone without a word, or wait for the rest of a damaged frame.
@@ -44,7 +46,13 @@ enum LinkState {
     Opening,
     /// An open connection, with the generation of certificates under which it was opened.
     Open(Rc<Connection>, u64),
+    /// The callers that have asked until then get this error. Later ones try again.
     Failed(Instant, String),
+}
+
+enum OpenError {
+    Refused(String),
+    TimedOut,
 }
 
 /// What it takes to open a connection.
@@ -68,6 +76,7 @@ impl Links {
         let link = self.find(address, class).unwrap_or_else(|| {
             Rc::clone(self.0.borrow_mut().entry(class).or_default().entry(address.to_owned()).or_default())
         });
+        let asked = opener.platform.clock().now();
         let _first = if in_order { Some(unconstrained(link.queue.lock()).await) } else { None };
         loop {
             match &mut *link.state.borrow_mut() {
@@ -77,7 +86,7 @@ impl Links {
                 {
                     return Ok(Rc::clone(connection));
                 }
-                LinkState::Failed(until, why) if *until > opener.platform.clock().now() => return Err(why.clone()),
+                LinkState::Failed(until, why) if asked <= *until => return Err(why.clone()),
                 LinkState::Opening => {}
                 state => {
                     *state = LinkState::Opening;
@@ -133,7 +142,9 @@ fn start_opening(link: Rc<Link>, address: String, class: TrafficClass, opener: &
         let opened_under = generation(tls.as_ref());
         let state = match open(&platform, &address, cluster, &secret, tls.as_ref()).await {
             Ok(opened) => LinkState::Open(Rc::new(Connection::new(&platform, cluster, opened, class)), opened_under),
-            Err(why) => LinkState::Failed(platform.clock().now() + CONNECT_PAUSE, why),
+            Err(OpenError::Refused(why)) => LinkState::Failed(platform.clock().now() + CONNECT_PAUSE, why),
+            // This machine's own link may be the cause, so the next caller must not take it for a second failure.
+            Err(OpenError::TimedOut) => LinkState::Failed(platform.clock().now(), "connecting timed out".to_owned()),
         };
         link.state.replace(state);
         link.opening_ended.notify_waiters();
@@ -150,12 +161,18 @@ async fn open(
     cluster: ClusterId,
     secret: &[u8],
     tls: Option<&MutualTls>,
-) -> Result<handshake::Opened, String> {
+) -> Result<handshake::Opened, OpenError> {
     // It has no calls, and only leaves out the time in which this process does not run.
     let watch = Watch::new(platform, &Rc::default());
-    let timed_out = |_| "connecting timed out".to_owned();
+    let timed_out = |_| OpenError::TimedOut;
+    let began = platform.clock().now();
     let connected = watch.timeout(CONNECT_TIMEOUT, pin!(platform.net().connect(address))).await.map_err(timed_out)?;
-    let stream = connected.map_err(|error| error.to_string())?;
+    let stream = connected.map_err(|error| OpenError::Refused(error.to_string()))?;
+    let round_trip = platform.clock().now().saturating_since(began).min(CONNECT_TIMEOUT);
     let opening = pin!(handshake::open(stream, cluster, secret, tls, platform.random()));
-    watch.timeout(CONNECT_TIMEOUT, opening).await.map_err(timed_out)?.map_err(|error| error.to_string())
+    watch
+        .timeout(CONNECT_TIMEOUT + round_trip * HANDSHAKE_ROUND_TRIPS, opening)
+        .await
+        .map_err(timed_out)?
+        .map_err(|error| OpenError::Refused(error.to_string()))
 }

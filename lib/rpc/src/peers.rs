@@ -356,7 +356,7 @@ impl Peers {
         }
         let own = self.0.incarnation.own();
         let ignores_incarnation = body.ignores_incarnation();
-        let message = RequestMessage { body: Some(body), incarnation: own };
+        let message = RequestMessage { body: Some(body), incarnation: own, abandoned_call: None };
         let deadline_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
         let on_begin =
             |calls: &_, call| watch.into_iter().chain([timeout_watch]).for_each(|watch| watch.add(calls, call));

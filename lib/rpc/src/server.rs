@@ -1,6 +1,7 @@
 //! The serving side: accepts connections, authenticates them, runs each request as a task.
 
-use std::collections::VecDeque;
+use std::cell::RefCell;
+use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,6 +55,26 @@ pub const LOOK_AGAIN: Duration = Duration::from_secs(60);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Answers that may wait for the socket of one connection.
 const QUEUE_MAX: usize = 1024;
+
+/// A connection remembers this many abandoned calls. Most of them had been answered already.
+const ABANDONED_MAX: usize = 4096;
+
+/// What the tasks of one connection share.
+struct Served {
+    socket: Socket,
+    /// The calls whose answers are not to be sent.
+    abandoned: RefCell<BTreeSet<u64>>,
+}
+
+impl Served {
+    fn abandon(&self, call: u64) {
+        let mut abandoned = self.abandoned.borrow_mut();
+        abandoned.insert(call);
+        if abandoned.len() > ABANDONED_MAX {
+            abandoned.pop_first();
+        }
+    }
+}
 
 /// Accepts for ever. Returns only when the listener is gone.
 #[boxed(?Send)]
@@ -131,16 +152,18 @@ async fn connection(
     let shown = Shown::on(&opened.stream);
     let (queue, mut outgoing) = mpsc::channel::<Outgoing>(QUEUE_MAX);
     let peer = opened.peer;
-    let socket = Rc::new(Socket::new(&platform, config.cluster, opened, TrafficClass::Metadata));
+    let socket = Socket::new(&platform, config.cluster, opened, TrafficClass::Metadata);
+    let served = Rc::new(Served { socket, abandoned: RefCell::default() });
     let generation = || config.tls.as_ref().map_or(0, MutualTls::generation);
     let mut looked = (platform.clock().now(), generation());
-    let sender_socket = Rc::clone(&socket);
+    let sending = Rc::clone(&served);
     let sender = platform.tasks().spawn(async move {
         // The receiving side notices a broken connection too.
-        let _ = sender_socket.write_queued(&mut outgoing, |_, _| true).await;
+        let _ =
+            sending.socket.write_queued(&mut outgoing, |call, _| !sending.abandoned.borrow_mut().remove(&call)).await;
     });
     let result = loop {
-        let frame = match socket.read_frame().await {
+        let frame = match served.socket.read_frame().await {
             Ok(frame) if frame.header.kind == FrameKind::Request => frame,
             Ok(_) => break Err(WireError::Handshake("not a request")),
             Err(error) => break Err(error),
@@ -158,13 +181,13 @@ async fn connection(
         let config = config.clone();
         let handler = Rc::clone(&handler);
         let queue = queue.clone();
-        let socket = Rc::clone(&socket);
+        let served = Rc::clone(&served);
         platform.tasks().spawn(async move {
             let call = frame.header.call;
             let request = frame.header.request;
             let cluster = config.cluster;
             let incarnation = config.incarnation.own();
-            let reply = answer(&platform_of_task, config, handler, frame, peer, &socket).await;
+            let Some(reply) = answer(&platform_of_task, config, handler, frame, peer, &served).await else { return };
             // The connection may be closed by now.
             let _ = queue.send(outgoing_answer(cluster, incarnation, call, request, reply)).await;
         });
@@ -176,29 +199,34 @@ async fn connection(
     result
 }
 
+/// Returns `None` for a frame that has no answer.
 async fn answer(
     platform: &Platform,
     config: ServerConfig,
     handler: Handler,
     frame: Incoming,
     peer: Roles,
-    socket: &Socket,
-) -> Reply {
+    served: &Served,
+) -> Option<Reply> {
     let Some(_share) = config.budget.take(frame.payload.len()) else {
-        return Reply::failed(class::RETRY, code::BUSY, "memory budget of the process is used up");
+        return Some(Reply::failed(class::RETRY, code::BUSY, "memory budget of the process is used up"));
     };
     let (body, incarnation) = match proto::decode_shared::<RequestMessage>(&Bytes::from(frame.message)) {
-        Ok(RequestMessage { body: Some(body), incarnation }) => (body, incarnation),
-        Ok(RequestMessage { body: None, .. }) => {
-            return Reply::failed(class::GIVE_UP, code::BAD_REQUEST, "request is unknown to this version");
+        Ok(RequestMessage { body: Some(body), incarnation, .. }) => (body, incarnation),
+        Ok(RequestMessage { abandoned_call: Some(call), .. }) => {
+            served.abandon(call);
+            return None;
         }
-        Err(error) => return Reply::failed(class::GIVE_UP, code::BAD_REQUEST, error.to_string()),
+        Ok(RequestMessage { body: None, .. }) => {
+            return Some(Reply::failed(class::GIVE_UP, code::BAD_REQUEST, "request is unknown to this version"));
+        }
+        Err(error) => return Some(Reply::failed(class::GIVE_UP, code::BAD_REQUEST, error.to_string())),
     };
-    socket.class.set(body.traffic_class(frame.payload.len()));
+    served.socket.note_request(body.traffic_class(frame.payload.len()));
     if !peer.meets(body.callers()) {
         let text = format!("the caller's certificate holds {peer}, which may not send {}", body.name());
         tracing::warn!(request = %frame.header.request, "{text}");
-        return Reply::failed(class::GIVE_UP, code::NOT_PERMITTED, text);
+        return Some(Reply::failed(class::GIVE_UP, code::NOT_PERMITTED, text));
     }
     if !body.ignores_incarnation() && !platform.injected(InjectedBug::IncarnationIgnored) {
         // Accept a higher incarnation only from a peer with the metaserver role, because a host outside the cluster
@@ -207,10 +235,14 @@ async fn answer(
             config.incarnation.hear(incarnation);
         }
         if incarnation < config.incarnation.own() {
-            return Reply::of(Answer::Failed(superseded()));
+            return Some(Reply::of(Answer::Failed(superseded())));
         }
         if incarnation > config.incarnation.own() || config.incarnation.superseded_by().is_some() {
-            return Reply::failed(class::ELSEWHERE, code::OTHER, "this node starts again: the metadata was recovered");
+            return Some(Reply::failed(
+                class::ELSEWHERE,
+                code::OTHER,
+                "this node starts again: the metadata was recovered",
+            ));
         }
     }
     let started = platform.clock().now();
@@ -223,7 +255,7 @@ async fn answer(
         body,
         payload: frame.payload,
     };
-    run(platform.clock().clone(), config.slow, &handler, call).await
+    Some(run(platform.clock().clone(), config.slow, &handler, call).await)
 }
 
 fn outgoing_answer(cluster: ClusterId, incarnation: u64, call: u64, request: RequestId, reply: Reply) -> Outgoing {

@@ -37,7 +37,9 @@ pub(crate) struct Socket {
     send_key: Option<FrameMac>,
     receive_key: Option<FrameMac>,
     /// On the serving side, that of the last request.
-    pub class: Cell<TrafficClass>,
+    class: Cell<TrafficClass>,
+    /// An older caller sends all classes over one connection, which must then never be held back.
+    has_served_metadata: Cell<bool>,
     written_bytes: Cell<u64>,
     read_bytes: Cell<u64>,
     is_inside_frame: Cell<bool>,
@@ -64,10 +66,21 @@ impl Socket {
             send_key: opened.send,
             receive_key: opened.receive,
             class: Cell::new(class),
+            has_served_metadata: Cell::new(false),
             written_bytes: Cell::new(0),
             read_bytes: Cell::new(0),
             is_inside_frame: Cell::new(false),
         }
+    }
+
+    pub fn class(&self) -> TrafficClass {
+        self.class.get()
+    }
+
+    /// The serving side learns a connection's class from its requests.
+    pub fn note_request(&self, class: TrafficClass) {
+        self.class.set(class);
+        self.has_served_metadata.update(|has_served| has_served || class == TrafficClass::Metadata);
     }
 
     pub fn local_addr(&self) -> String {
@@ -144,6 +157,7 @@ impl Socket {
     fn is_held_to_share(&self) -> bool {
         let meters = self.platform.meters();
         match self.class.get() {
+            _ if self.has_served_metadata.get() => false,
             TrafficClass::Background => true,
             // The mirror reads its shards as a client does, so it must not yield to those reads alone.
             TrafficClass::Copying => {

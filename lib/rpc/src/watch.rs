@@ -6,12 +6,12 @@
 //! | what it sees in a step | blame |
 //! |---|---|
 //! | a request is not delivered yet, and its connection has delivered bytes | begins anew |
-//! | a frame is arriving, an earlier call was answered, or bytes wait to be read | pauses |
+//! | a frame is arriving, an earlier call was answered, or bytes wait to be read | begins anew |
 //! | its own timer is late by more than a step | grows by a quarter of the step |
 //! | a call that was made some time after the delivery is answered | is at least that time |
 //! | anything else | grows by the step |
 //!
-//! Each excuse uses up bytes that were ahead of the call, so every wait ends. A peer that answers nothing has no excuse.
+//! An excuse either uses up bytes that were ahead of the call or lets later calls pass it, so every wait ends. A peer that answers nothing has no excuse.
 
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
@@ -36,7 +36,7 @@ pub struct Watch {
     platform: Platform,
     queueing: Rc<Queueing>,
     calls: RefCell<Vec<WatchedCall>>,
-    has_excused: Cell<bool>,
+    has_waited_here: Cell<bool>,
 }
 
 /// The blame of one wait.
@@ -85,7 +85,7 @@ impl Watch {
             platform: platform.clone(),
             queueing: Rc::clone(queueing),
             calls: RefCell::default(),
-            has_excused: Cell::new(false),
+            has_waited_here: Cell::new(false),
         }
     }
 
@@ -114,9 +114,9 @@ impl Watch {
         Blame { watch: self, began: now, last_step: now, total: Duration::ZERO }
     }
 
-    /// Whether a part of some wait was not the peers' fault. The calls' latency then says nothing about the peers.
-    pub fn has_excused(&self) -> bool {
-        self.has_excused.get()
+    /// Whether some call has waited to be sent, or for this reactor's processor. The calls' latency then says nothing about the peers.
+    pub fn has_waited_here(&self) -> bool {
+        self.has_waited_here.get()
     }
 
     /// How long calls of this reactor have lately waited in queues or for a processor. Where they do, packets are lost too, and
@@ -127,7 +127,6 @@ impl Watch {
     }
 
     fn note_excuse(&self, waited: Duration, now: Instant) {
-        self.has_excused.set(true);
         let [current, before] = self.queueing.longest_at(now);
         self.queueing.longest.set([current.max(waited), before]);
     }
@@ -159,12 +158,12 @@ impl Blame<'_> {
         }
         let has_overslept = slept > step + step.max(STEP_MIN);
         self.total = match excuse {
-            Some(Excuse::Sending) => Duration::ZERO,
-            Some(Excuse::Receiving) => self.total,
+            Some(_) => Duration::ZERO,
             None if has_overslept => self.total + step.max(STEP_MIN) / 4,
             None => self.total + step,
         };
         self.total = self.total.max(overtaken_by.min(waited));
+        watch.has_waited_here.update(|before| before || has_overslept || excuse == Some(Excuse::Sending));
         if excuse == Some(Excuse::Sending) {
             watch.queueing.last_sending.set(Some(now));
         }

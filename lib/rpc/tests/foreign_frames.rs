@@ -129,7 +129,7 @@ fn frame(kind: FrameKind, cluster: ClusterId, message: &[u8], payload: &[u8], ke
 }
 
 fn request(cluster: ClusterId, payload: &'static [u8], key: Option<&FrameMac>) -> Vec<u8> {
-    let message = RequestMessage { body: Some(Request::MetaState(MetaStateRequest {})), incarnation: 0 };
+    let message = RequestMessage { body: Some(Request::MetaState(MetaStateRequest {})), ..RequestMessage::default() };
     frame(FrameKind::Request, cluster, &proto::encode(&message), &Bytes::from_static(payload), key)
 }
 

@@ -23,7 +23,9 @@ const STRAGGLER_FACTOR: u32 = 8;
 /// While other calls wait in queues, it must also be to blame for this many times as long as they wait.
 const QUEUEING_FACTOR: u32 = 4;
 const STRAGGLER_CHECK_PERIOD: Duration = Duration::from_millis(25);
-/// A writer leaves a chunk for that reason once in this time, so that an overload does not use up chunks.
+/// An append that has taken this long is given up if the leader has called one of its disks sick meanwhile.
+const SICK_PATIENCE: Duration = Duration::from_secs(2);
+/// A writer leaves a chunk for a straggler once in this time, so that an overload does not use up chunks.
 const STRAGGLER_PAUSE: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
@@ -53,6 +55,12 @@ struct Answers {
     /// One bit for each shard index.
     indexes: Cell<u64>,
     last: Cell<Instant>,
+}
+
+impl Answers {
+    fn has(&self, shard: &ShardRow) -> bool {
+        self.indexes.get() >> shard.index & 1 == 1
+    }
 }
 
 impl ChunkWriter {
@@ -111,7 +119,7 @@ impl ChunkWriter {
         first.filter(|_| !(one_alone && self.platform().injected(InjectedBug::AckWithoutOne)))
     }
 
-    /// Returns when the append has waited too long for one machine, whose disks are then avoided.
+    /// Returns when the append has waited too long for one machine, whose disks are then avoided, or for a sick disk.
     async fn find_straggler(&self, open: &OpenChunk, answers: &Answers, watch: &Watch) {
         let clock = self.platform().clock();
         let began = clock.now();
@@ -130,14 +138,24 @@ impl ChunkWriter {
                 self.platform().cover("append leaves a machine that straggles");
                 return;
             }
+            if clock.now() >= began + SICK_PATIENCE && self.awaits_sick_disk(open, answers) {
+                return;
+            }
             step = STRAGGLER_CHECK_PERIOD;
         }
     }
 
+    /// A peer whose link has turned slow still takes bytes and is never to blame, but may need minutes for those in flight.
+    fn awaits_sick_disk(&self, open: &OpenChunk, answers: &Answers) -> bool {
+        let has_turned_sick = |disk: u64| self.0.meta.is_disk_sick(disk) && !open.tolerated.borrow().contains(&disk);
+        self.platform().clock().now() >= open.use_slow_until.get()
+            && open.shards.iter().any(|shard| !answers.has(shard) && has_turned_sick(shard.disk))
+    }
+
     /// The disks that have not answered, if they are on one machine, and if another chunk may do without them.
     fn awaited_on_one_machine(&self, open: &OpenChunk, answers: &Answers) -> Option<Vec<u64>> {
-        let is_awaited = |shard: &&ShardRow| answers.indexes.get() >> shard.index & 1 == 0;
-        let awaited: Vec<u64> = open.shards.iter().filter(is_awaited).map(|shard| shard.disk).collect();
+        let awaited: Vec<u64> =
+            open.shards.iter().filter(|shard| !answers.has(shard)).map(|shard| shard.disk).collect();
         let first = *awaited.first().filter(|disk| !open.tolerated.borrow().contains(disk))?;
         let is_there = |disk: &u64| self.0.shards.disks().share_machine(first, *disk);
         (awaited.iter().all(is_there) && !open.shards.iter().all(|shard| is_there(&shard.disk))).then_some(awaited)

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
-use platform::sim::{SimOptions, Simulation};
+use platform::sim::{Link, SimOptions, Simulation};
 use proto::chunk::{Append, Read};
 use proto::plans::LogEndRequest;
 use proto::service::{Answer, Done, Request};
@@ -51,7 +51,7 @@ fn with_caller(story: impl AsyncFnOnce(Simulation, Caller) + 'static) {
     simulation.set_faults(false);
     let server = simulation.node("server");
     let caller = Caller(Peers::new(simulation.node("caller"), ClusterId(1), b"secret".to_vec()));
-    simulation.limit_link("caller", "server", MIB as u64);
+    simulation.set_link("server", Link { bytes_per_s: MIB as u64, queue: Duration::from_millis(2) });
     let handler: Handler = Rc::new(|call| {
         let len = if let Request::Read(read) = call.body { read.len as usize } else { 0 };
         match call.store {
@@ -130,5 +130,30 @@ fn pause_of_the_caller_is_no_timeout() {
         driver.clock().sleep(Duration::from_secs(3)).await;
         simulation.resume("caller");
         assert!(call.await.unwrap().0);
+    });
+}
+
+#[test]
+fn short_stalls_do_not_add_up_against_a_call_in_a_long_queue() {
+    with_caller(async |simulation, caller| {
+        let stalls = async {
+            for _ in 0..8 {
+                caller.sleep_ms(1000).await;
+                simulation.stall_link("server", TIMEOUT / 2);
+            }
+        };
+        let (reads, ()) = join(join_all((0..10).map(|_| caller.read(StoreId(1)))), stalls).await;
+        assert!(reads.iter().all(|(is_answered, _)| *is_answered), "{reads:?}");
+    });
+}
+
+#[test]
+fn large_answers_that_nobody_waits_for_are_not_sent() {
+    with_caller(async |simulation, caller| {
+        let reads = join_all((0..50).map(|_| caller.read(StoreId(1))));
+        assert!(caller.0.platform().clock().timeout(TIMEOUT, reads).await.is_err());
+        assert!(caller.read(StoreId(1)).await.0);
+        // The simulated kernel had taken 4 MiB already.
+        assert!(simulation.traffic("server").sent_bytes < 8 * MIB as u64);
     });
 }

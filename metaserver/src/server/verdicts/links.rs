@@ -285,7 +285,12 @@ impl LinkJudge {
             if ends.iter().any(|end| self.machines[end].track.is_suspect() || !self.machines[end].is_alive(now)) {
                 continue;
             }
-            link.track.convict_if_due(now);
+            // If the other links of an end are not quick either, it may be that machine's own link, whose load hides it there.
+            if link.round_trip_us(now) == Some(NO_ANSWER_US)
+                || ends.iter().all(|end| self.machines[end].track.was_quick())
+            {
+                link.track.convict_if_due(now);
+            }
             for (end, other) in ends.iter().zip(ends.iter().rev()) {
                 if let Some(machine) =
                     self.machines.get_mut(end).filter(|machine| machine.suspects.len() < SUSPECTS_MAX)

@@ -52,7 +52,8 @@ pub(super) fn unexplained_us(round_trip_us: u64, echo_bytes: u32, [one, other]: 
     if lag_us.saturating_mul(2) >= round_trip_us {
         return 0;
     }
-    let own_bytes = 2 * u128::from(echo_bytes.max(1));
+    // The traffic is that of the busier direction. Of the other one nothing is known.
+    let own_bytes = u128::from(echo_bytes.max(1));
     let other_bytes =
         u128::from(one.link_bytes_per_s.max(other.link_bytes_per_s)) * u128::from(round_trip_us) / 1_000_000;
     (u128::from(round_trip_us) * own_bytes / (own_bytes + other_bytes)) as u64

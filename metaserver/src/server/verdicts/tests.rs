@@ -295,3 +295,12 @@ fn machine_is_merely_busy_while_it_keeps_lagging_and_has_no_verdict() {
     cluster.disk_us = |disk| Some(if disk == 1 { 200_000 } else { QUICK });
     assert!(!is_busy_after(&mut cluster, 3));
 }
+
+#[test]
+fn one_link_of_a_machine_is_not_blamed_while_load_may_hide_that_all_are_slow() {
+    let link_us = |from, to| Some(if from == 1 || to == 1 { SLOW } else { QUICK });
+    assert_eq!(
+        Cluster { link_us, load: |node| lagging(if node == 2 { SLOW } else { 0 }), ..Cluster::new(3) }.after(20),
+        []
+    );
+}

@@ -102,6 +102,7 @@ pub(super) struct Track {
     recent_briefly_slow: u8,
     recent_not_quick: u8,
     measured: Instant,
+    last_grade: Grade,
     last_slow: Comparison,
     is_sick: bool,
     quick_since: Option<Instant>,
@@ -130,6 +131,7 @@ impl Track {
         if is_after_gap {
             self.quick_since = None;
         }
+        self.last_grade = comparison.grade;
         let shifted =
             |recent: u8, is_set: bool| (if is_after_gap { 0 } else { recent << 1 } | u8::from(is_set)) & LAST_FIVE;
         self.recent = shifted(self.recent, comparison.grade == Grade::Slow);
@@ -170,6 +172,10 @@ impl Track {
     /// Forgets the verdict and its history, because another part has turned out to be the cause.
     pub(super) fn acquit(&mut self) {
         *self = Track { measured: self.measured, ..Track::default() };
+    }
+
+    pub(super) fn was_quick(&self) -> bool {
+        self.last_grade == Grade::Quick
     }
 
     pub(super) fn is_sick(&self) -> bool {
