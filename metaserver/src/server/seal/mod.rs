@@ -26,7 +26,7 @@ use proto::service::{Request, class, code};
 use types::ids::ChunkId;
 
 use self::fences::Fences;
-use self::length::FenceReply;
+use self::length::{FenceReply, Source};
 use super::context::{Context, address_of};
 use super::error::MetaServerError;
 use super::placement::moves::missing_indexes;
@@ -171,8 +171,12 @@ impl Sealer {
         let may_keep =
             self.context.level() >= level::SEALS_KEEP_SHARDS && !platform.injected(InjectedBug::ShortSealDropsOthers);
         if may_keep && seal.len > 0 {
-            // A shard that was passed over only for being slow is probably whole, and then needs no repair.
-            let absent = unanswered.iter().filter(|shard| is_short || self.context.verdicts().is_slow(shard.disk));
+            // A shard that was passed over only for being slow is probably whole, and then needs no repair. So is one that is
+            // late after all others have restarted, and it may have a record that the same power cut has cost them.
+            let have_restarted = answers.iter().all(|answer| answer.source != Source::Memory);
+            let absent = unanswered
+                .iter()
+                .filter(|shard| is_short || have_restarted || self.context.verdicts().is_slow(shard.disk));
             seal.keep_absent = absent.map(|shard| shard.placement).collect();
             let short = answers.iter().filter(|answer| is_short && !seal.keep.contains(&answer.placement));
             seal.keep_short = short.map(|answer| answer.placement).collect();
