@@ -43,6 +43,7 @@ const _: () = assert!(WINDOW_LEN <= READ_MAX);
 const HEDGE_FACTOR: u32 = 4;
 const HEDGE_MIN: Duration = Duration::from_millis(10);
 const HEDGE_MAX: Duration = Duration::from_millis(500);
+const QUEUED_HEDGE_MAX: Duration = Duration::from_secs(1);
 /// How often the layout is fetched again before a read gives up.
 const ATTEMPTS: usize = 4;
 /// Bytes of a copy that are read from the same shard.
@@ -287,7 +288,7 @@ impl ChunkReader {
     /// A full link loses packets, so any read may stand still for as long as others wait in its queue.
     fn hedge_after(&self, watch: &Watch) -> Duration {
         let usual = Duration::from_micros(self.0.usual_us.get());
-        (usual * HEDGE_FACTOR).max(watch.recent_queueing()).clamp(HEDGE_MIN, HEDGE_MAX)
+        (usual * HEDGE_FACTOR).clamp(HEDGE_MIN, HEDGE_MAX).max(watch.recent_queueing().min(QUEUED_HEDGE_MAX))
     }
 
     async fn timed(

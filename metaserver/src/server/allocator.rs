@@ -145,7 +145,13 @@ impl Allocator {
         let trusts_doubts = self.context.platform.injected(InjectedBug::GrantCrowdsOneMachine);
         let doubtful = if trusts_doubts { &[][..] } else { &ask.doubtful };
         let unwell = Unwell { sick: &sick, judged: &judged, doubtful };
-        Ok(self.view(&table, &self.context.liveness_of_term()).around_sick(wanted, &unwell, accepts_copies))
+        let liveness = self.context.liveness_of_term();
+        let view = self.view(&table, &liveness);
+        let detour = view.around_sick(wanted, &unwell, accepts_copies);
+        match view.crowds_for_lack_of_heartbeats(&detour, &unwell.failed(wanted), wanted.space_min) {
+            true => Err(MetaServerError::disks_not_heard()),
+            false => Ok(detour),
+        }
     }
 
     /// Disks for `count` new chunks.

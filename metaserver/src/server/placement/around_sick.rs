@@ -27,17 +27,21 @@ pub(crate) struct Unwell<'a> {
     pub doubtful: &'a [u64],
 }
 
+impl Unwell<'_> {
+    /// The avoided disks that have failed for certain.
+    pub(crate) fn failed(&self, wanted: &Requirements<'_>) -> Vec<u64> {
+        wanted.avoid.iter().copied().filter(|disk| !self.doubtful.contains(disk)).collect()
+    }
+}
+
 impl DiskView<'_> {
     /// The first way to place a chunk that works: without the sick disks, or else with them, or else with the doubtful ones
     /// too, or else with all. In each of these, copies may stand in for stripes. No chunk depends on one disk, machine, rack
     /// or zone only to stay off disks that may answer.
-    pub(crate) fn around_sick(
-        &self,
-        wanted: &Requirements<'_>,
-        &Unwell { sick, judged, doubtful }: &Unwell<'_>,
-        accepts_copies: bool,
-    ) -> Detour {
+    pub(crate) fn around_sick(&self, wanted: &Requirements<'_>, unwell: &Unwell<'_>, accepts_copies: bool) -> Detour {
         let policy = wanted.policy;
+        let Unwell { sick, judged, .. } = *unwell;
+        let failed = unwell.failed(wanted);
         let unwell = [wanted.avoid, sick].concat();
         // A cluster with copysets has disks enough, and falls back to the avoided ones by itself.
         if self.table.domains.is_some() {
@@ -50,7 +54,6 @@ impl DiskView<'_> {
         let survived = |disks: &[u64]| losses_survived(disks.to_vec(), policy.needed());
         let with_unjudged = Vec::from_iter(with_sick.iter().filter(|one| !judged.contains(&one.disk)).cloned());
         let survived_min = topology::plan(policy, &with_unjudged).map_or(0, |disks| survived(&disks));
-        let failed = Vec::from_iter(wanted.avoid.iter().copied().filter(|disk| !doubtful.contains(disk)));
         let answering = self.candidates(&failed, wanted.space_min, &BTreeMap::new(), &mut || 0);
         for avoid in [&unwell[..], wanted.avoid, &failed, &[]] {
             let candidates = self.candidates(avoid, wanted.space_min, &BTreeMap::new(), &mut || 0);
@@ -73,6 +76,22 @@ impl DiskView<'_> {
             }
         }
         Detour { policy, avoid: failed }
+    }
+
+    /// Whether the copies of a `detour` would depend on one machine only because this leader is new, and has not heard from the
+    /// others yet. Their heartbeats may still wait for the old leader. The `failed` disks are not waited for.
+    pub(crate) fn crowds_for_lack_of_heartbeats(&self, detour: &Detour, failed: &[u64], space_min: u64) -> bool {
+        let is_new = self.liveness.leading_since().is_some_and(|since| self.now < since + self.silent);
+        if !is_new || detour.policy.needed() > 1 || self.table.domains.is_some() {
+            return false;
+        }
+        let is_unheard = |disk: &u64| !self.liveness.has_heard_of(*disk) && !failed.contains(disk);
+        let unheard = self.table.nodes.values().filter(|disks| disks.iter().all(is_unheard)).flatten();
+        let rows = unheard.filter_map(|disk| self.table.rows.get_key_value(disk)).filter(|(_, row)| row.takes_shards());
+        let heard = self.candidates(&detour.avoid, space_min, &BTreeMap::new(), &mut || 0);
+        let mut all = heard.clone();
+        all.extend(rows.map(|(disk, row)| Candidate { disk: *disk, domain: row.domain.clone(), weight: 0, draw: 0 }));
+        topology::plan(detour.policy, &heard).is_some_and(|disks| !is_as_safe(detour.policy, &disks, &all))
     }
 
     /// The machines, racks and zones over which the chunk would be spread if no disk were sick or silent. `None` if it could
@@ -158,6 +177,26 @@ mod tests {
             let disks = place(detour.policy, &detour.avoid);
             assert!(answering_machines < 2 || survives(detour.policy, &disks), "{policy} in {states:#x}: {disks:?}");
         }
+    }
+
+    #[test]
+    fn new_leader_waits_for_heartbeats_rather_than_put_all_copies_on_one_machine() {
+        let row = |disk| {
+            let node = format!("m{}", disk / 2);
+            (disk, DiskRow { domain: format!("{node}/d{disk}"), node, ..DiskRow::default() })
+        };
+        let table = DiskTable::new((0..6).map(row).collect());
+        let waits = |heard_count: u64, after_ms: u64, failed: &[u64]| {
+            let now = Instant(0) + Duration::from_millis(after_ms);
+            let report = |disk| DiskReport { disk, available_bytes: 1 << 40, ..DiskReport::default() };
+            let mut liveness = Liveness::default();
+            liveness.begin(1, Instant(0));
+            liveness.record_disks(Vec::from_iter((0..heard_count).map(report)), &table.rows, now);
+            let view = DiskView { table: &table, liveness: &liveness, now, silent: Duration::from_secs(3) };
+            view.crowds_for_lack_of_heartbeats(&Detour { policy: Redundancy::Copies(3), avoid: Vec::new() }, failed, 0)
+        };
+        assert!(waits(2, 2000, &[]) && waits(2, 2000, &[2]));
+        assert!(!waits(4, 2000, &[]) && !waits(2, 3000, &[]) && !waits(2, 2000, &[2, 4]));
     }
 
     #[test]
