@@ -13,7 +13,6 @@ use proto::roles::Roles;
 use proto::service::{AnswerMessage, RequestMessage};
 use proto::traffic_class::TrafficClass;
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::coop::unconstrained;
 use types::ids::{ClusterId, RequestId, StoreId};
 
 use crate::call::Reply;
@@ -174,8 +173,10 @@ impl Connection {
             message: proto::encode(message),
             payload,
         };
-        // If the runtime made this task yield here, a later call could pass it.
-        unconstrained(self.queue.send(frame)).await.map_err(|_| WireError::Closed)?;
+        // `send` may yield although there is room, and a later call could then pass this one.
+        if let Err(refused) = self.queue.try_send(frame) {
+            self.queue.send(refused.into_inner()).await.map_err(|_| WireError::Closed)?;
+        }
         let reply = answered.await.map_err(|_| WireError::Closed);
         drop(forget);
         reply

@@ -11,7 +11,6 @@ use platform::clock::Instant;
 use platform::tls::MutualTls;
 use proto::traffic_class::TrafficClass;
 use tokio::sync::{Mutex, Notify};
-use tokio::task::coop::unconstrained;
 use types::ids::ClusterId;
 
 use crate::connection::Connection;
@@ -77,7 +76,11 @@ impl Links {
             Rc::clone(self.0.borrow_mut().entry(class).or_default().entry(address.to_owned()).or_default())
         });
         let asked = opener.platform.clock().now();
-        let _first = if in_order { Some(unconstrained(link.queue.lock()).await) } else { None };
+        let _first = match link.queue.try_lock() {
+            _ if !in_order => None,
+            Ok(first) => Some(first),
+            Err(_) => Some(link.queue.lock().await),
+        };
         loop {
             match &mut *link.state.borrow_mut() {
                 // A connection that was opened under older certificates is not reused. It ends when its calls in flight do.
