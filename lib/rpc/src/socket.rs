@@ -53,7 +53,7 @@ pub(crate) struct Flow {
     pub arrived_bytes: u64,
     /// Some have arrived that this process has had no time to read.
     pub has_unread: bool,
-    /// A frame has begun to arrive, and has not ended.
+    /// The payload of a frame has begun to arrive, and has not ended.
     pub is_inside_frame: bool,
 }
 

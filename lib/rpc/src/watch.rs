@@ -6,7 +6,7 @@
 //! | what it sees in a step | blame |
 //! |---|---|
 //! | a request is not delivered yet, and its connection has delivered bytes | begins anew |
-//! | a frame is arriving, an earlier call was answered, or bytes wait to be read | begins anew |
+//! | a payload is arriving, an earlier call was answered, or bytes wait to be read | begins anew |
 //! | its own timer is late by more than a step | grows by a quarter of the step |
 //! | a call that was made some time after the delivery is answered | is at least that time |
 //! | anything else | grows by the step |

@@ -139,10 +139,11 @@ fn encode(frame: Outgoing, mac: Option<&FrameMac>, out: &mut Vec<u8>) -> Bytes {
     left
 }
 
-/// The beginning of a frame. Its checksum is verified with the rest.
+/// A frame up to its payload, whose length is verified.
 pub(crate) struct Head {
     bytes: [u8; HEADER_LEN],
     header: FrameHeader,
+    message: Vec<u8>,
 }
 
 impl Head {
@@ -171,16 +172,20 @@ pub(crate) async fn read_head<R: AsyncRead + Unpin>(stream: &mut R, cluster: Clu
     if header.cluster != cluster {
         return Err(WireError::Cluster(header.cluster));
     }
-    Ok(Head { bytes: head, header })
+    let mut message = vec![0; header.message_len as usize];
+    stream.read_exact(&mut message).await?;
+    // With a damaged length, all later frames would pass for a payload that keeps arriving.
+    if header.payload_len > 0 {
+        FrameHeader::verify(&head, &message, header.payload_crc)?;
+    }
+    Ok(Head { bytes: head, header, message })
 }
 
 pub(crate) async fn read_rest<R: AsyncRead + Unpin>(
     stream: &mut R,
-    Head { bytes: head, header }: Head,
+    Head { bytes: head, header, message }: Head,
     mac: Option<&FrameMac>,
 ) -> Result<Incoming, WireError> {
-    let mut message = vec![0; header.message_len as usize];
-    stream.read_exact(&mut message).await?;
     let mut payload = Bytes::new();
     let mut payload_crc = 0;
     if header.payload_len > 0 {
@@ -243,22 +248,35 @@ mod tests {
         }
     }
 
+    fn frame(call: u64, len: usize) -> Outgoing {
+        Outgoing {
+            kind: FrameKind::Request,
+            cluster: ClusterId(1),
+            store: StoreId(0),
+            call,
+            request: RequestId(0),
+            deadline_ms: 0,
+            message: vec![1, 2],
+            payload: vec![call as u8; len].into(),
+        }
+    }
+
+    #[test]
+    fn damaged_length_of_a_payload_is_seen_before_the_payload_is_awaited() {
+        let mut bytes = Vec::new();
+        encode(frame(1, 0), None, &mut bytes);
+        // The third byte of `payload_len`.
+        bytes[50] ^= 1;
+        let read = read_head(&mut &bytes[..], ClusterId(1)).now_or_never();
+        assert!(matches!(read, Some(Err(WireError::Codec(_)))));
+    }
+
     #[test]
     fn wanted_frames_that_wait_together_share_bounded_writes_and_keep_their_order() {
         let lens = [0, 100, COPY_MAX + 1, COPY_MAX, COPY_MAX, COPY_MAX, 5, COPY_MAX + 1, 0];
         let (queue, mut queued) = mpsc::channel(lens.len());
         for (call, len) in (0..).zip(lens) {
-            let frame = Outgoing {
-                kind: FrameKind::Request,
-                cluster: ClusterId(1),
-                store: StoreId(0),
-                call,
-                request: RequestId(0),
-                deadline_ms: 0,
-                message: vec![1, 2],
-                payload: vec![call as u8; len].into(),
-            };
-            assert!(queue.try_send(frame).is_ok());
+            assert!(queue.try_send(frame(call, len)).is_ok());
         }
         drop(queue);
         let mut writes = Writes::default();
