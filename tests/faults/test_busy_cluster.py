@@ -30,9 +30,6 @@ STRIPES, COPIES = "ec:4+2", "copies:3"
 USEFUL_SHARE_MIN = 0.8
 # Background work may take 30 % beside clients. Repair takes more only for chunks with no shard to spare, and these tests have none.
 BESIDE_BACKGROUND_SHARE_MIN = USEFUL_SHARE_MIN * 0.7
-# Where both directions are full, acknowledgements wait in the queue of the other one. TCP then holds bytes back that it has been given,
-# so the directions take turns at being full.
-BOTH_WAYS_SHARE_MIN = 0.7
 SENT_FOR_A_NEEDED_BYTE_MAX = 1.3
 SLOW_MBIT = 10
 
@@ -146,8 +143,7 @@ def test_load_only_slows_clients_down(tmp_path, case, redundancy):
         add_guest_and_mount(cluster.load, cluster.gateway, cluster.tree)
         cluster.limit()
         # A shared link carries little outwards until the first bodies have come in, and little inwards while the last ones leave.
-        how = {"seconds": 3 * SECONDS, "share_min": BOTH_WAYS_SHARE_MIN} if cluster.case.shares_link else {}
-        cluster.assert_stays_healthy(counts_bytes=True, **how)
+        cluster.assert_stays_healthy(SECONDS * (3 if cluster.case.shares_link else 1), counts_bytes=True)
 
 
 @long
