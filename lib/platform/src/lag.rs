@@ -1,7 +1,7 @@
 //! How late the reactors of a process get to their work, because they are busy or the system gives them no processor.
 //!
-//! Every time that a reactor measures includes its own lag. Whoever judges a disk or a link by such a time must know how much
-//! of it the lag can explain.
+//! A reactor that is late notices the end of an operation late, so the durations that it measures are too long. Nodes report their
+//! lag to the leader, which then does not call a disk or a link slow for a duration that the lag can explain.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

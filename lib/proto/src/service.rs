@@ -327,7 +327,7 @@ pub struct RequestMessage {
     /// The caller's incarnation of the cluster; see [`crate::incarnation`].
     #[prost(uint64, tag = "100")]
     pub incarnation: u64,
-    /// In place of a body: nobody waits any more for the answer to this earlier call of the connection, so it need not be sent.
+    /// Sent in place of a body. The caller has stopped waiting for this earlier call, so the server need not send its answer.
     /// This message has no answer either, but older programs refuse it as an unknown request.
     #[prost(uint64, optional, tag = "101")]
     pub abandoned_call: Option<u64>,
