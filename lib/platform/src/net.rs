@@ -6,6 +6,7 @@
 //! On a simulated machine the host part of an address is a process name ("m1:7000"); one call of write is one
 //! unit that is delivered, lost or repeated whole, so a (vectored) write should have whole frames.
 
+mod congestion;
 pub mod detached;
 pub(crate) mod simulated;
 
@@ -285,6 +286,15 @@ impl Stream {
             StreamKind::Tls(stream) => stream.get_ref().0.get_ref().backlog(),
             StreamKind::Simulated(stream) => stream.backlog(),
             StreamKind::Local(_) | StreamKind::Memory(_) => Backlog::default(),
+        }
+    }
+
+    /// For a stream that sends much within one site; see [`congestion`].
+    pub fn send_in_bulk(&self) {
+        match &self.kind {
+            StreamKind::Tcp(stream) => congestion::replace_bbr(stream),
+            StreamKind::Tls(stream) => stream.get_ref().0.get_ref().send_in_bulk(),
+            StreamKind::Simulated(_) | StreamKind::Local(_) | StreamKind::Memory(_) => {}
         }
     }
 

@@ -59,6 +59,9 @@ pub(crate) struct Flow {
 
 impl Socket {
     pub fn new(platform: &Platform, cluster: ClusterId, opened: Opened, class: TrafficClass) -> Socket {
+        if matches!(class, TrafficClass::Writes | TrafficClass::VolumeWrites) {
+            opened.stream.send_in_bulk();
+        }
         Socket {
             platform: platform.clone(),
             cluster,
@@ -79,7 +82,9 @@ impl Socket {
 
     /// The serving side learns a connection's class from its requests.
     pub fn note_request(&self, class: TrafficClass) {
-        self.class.set(class);
+        if self.class.replace(class) != class && class == TrafficClass::LargeReads && !self.has_served_metadata.get() {
+            self.stream.borrow().send_in_bulk();
+        }
         self.has_served_metadata.update(|has_served| has_served || class == TrafficClass::Metadata);
     }
 
