@@ -94,11 +94,11 @@ impl JudgedLink {
     }
 
     /// The same, without what the `loads` of its ends can explain.
-    fn unexplained_us(&self, echo_bytes: u32, loads: [Load; 2], now: Instant) -> u64 {
-        let unexplained = |(end, trip): (usize, RoundTrip)| {
-            let own = if trip.is_outrun { Load { link_bytes_per_s: 0, ..loads[end] } } else { loads[end] };
-            unexplained_us(trip.time_us, echo_bytes, [own, loads[1 - end]])
-        };
+    fn unexplained_us(&self, echo_bytes: u32, mut loads: [Load; 2], now: Instant) -> u64 {
+        for (end, _) in self.round_trips(now).filter(|(_, trip)| trip.is_outrun) {
+            loads[end].link_bytes_per_s = 0;
+        }
+        let unexplained = |(_, trip): (usize, RoundTrip)| unexplained_us(trip.time_us, echo_bytes, loads);
         self.round_trips(now).map(unexplained).max().unwrap_or(0)
     }
 }
