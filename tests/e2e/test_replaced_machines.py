@@ -260,7 +260,7 @@ def test_a_certificate_is_renewed_only_as_the_hosts_key_allows(tmp_path):
 
 @pytest.mark.long
 @pytest.mark.parametrize("scheme", ["http", "https"])
-def test_an_idle_csi_driver_outlives_the_machine_that_it_was_started_with(tmp_path, tmp_path_factory, scheme):
+def test_an_idle_csi_driver_outlives_the_machine_that_it_was_started_with(tmp_path, tmp_path_factory, monkeypatch, scheme):
     issue_certificate(tmp_path / "own", "127.0.0.1")
     tls = ("--admin-tls", "--tls-cert", str(tmp_path / "own.pem"), "--tls-key", str(tmp_path / "own.key"))
     with contextlib.ExitStack() as stack:
@@ -271,15 +271,16 @@ def test_an_idle_csi_driver_outlives_the_machine_that_it_was_started_with(tmp_pa
         csi = stack.enter_context(Controller(anna, tmp_path_factory.mktemp("csi"), "--ca-file", str(tmp_path / "own.pem")))
         csi.kill()
         csi.argv[csi.argv.index("--admin-addr") + 1] = f"{scheme}://{old.admin}"
-        csi.start()
+        with monkeypatch.context() as patched:
+            patched.setenv("BIXI_LOG", "warn,cli::admin_ports=debug")
+            csi.start()
         volume = csi.create("before", MIB)
         # The certificate does not name this address, but the one that the driver was given.
         new = Machine(tmp_path, "b", extra=tls)
         new.admin = f"127.0.0.2:{free_port()}"
         add(stack, new, by=old)
         new.run("node", "drain", "a", "--wait")
-        # The driver asks every five seconds, and nothing shows when it has.
-        time.sleep(10)
+        wait_for("the driver has learnt the new port", lambda: new.admin in csi.log.read_text(errors="replace"))
         retire(old, by=new)
         assert csi.create("before", MIB) == volume != csi.create("after", MIB)
 

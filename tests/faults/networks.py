@@ -47,9 +47,9 @@ def lacking() -> str:
     return "" if tried.returncode == 0 else "nftables do not work here"
 
 
-def token_bucket(mbit: int, burst_kib: int = 4) -> tuple:
-    """The words of `tc` for a link of this rate, with a queue of 50 ms."""
-    return "root", "tbf", "rate", f"{mbit}mbit", "burst", f"{burst_kib}kb", "latency", "50ms"
+def token_bucket(mbit: int, burst_kib: int = 4, queue_ms: int = 50) -> tuple:
+    """The words of `tc` for a link of this rate."""
+    return "root", "tbf", "rate", f"{mbit}mbit", "burst", f"{burst_kib}kb", "latency", f"{queue_ms}ms"
 
 
 def enter_namespace(file) -> None:
@@ -110,6 +110,10 @@ class Namespaces:
         """All that has left a machine. A batch of packets counts with the headers of one."""
         return int(pathlib.Path(f"/sys/class/net/{self.port(name)}/statistics/rx_bytes").read_text())
 
+    def received_bytes(self, name: str) -> int:
+        """All that its link has let through to a machine."""
+        return int(pathlib.Path(f"/sys/class/net/{self.port(name)}/statistics/tx_bytes").read_text())
+
     @contextlib.contextmanager
     def delayed(self, folder: pathlib.Path, round_trip_ms: float):
         """Gives any two machines this round trip, which crosses two links twice. When it ends they are cut off."""
@@ -156,11 +160,11 @@ class Namespaces:
     def cut_link(self, name: str, other: str) -> None:
         self.rules(name, f"i ip saddr {self.address[other]} drop", f"o ip daddr {self.address[other]} drop")
 
-    def limit_machine(self, name: str, mbit: int, burst_kib: int = 4) -> None:
+    def limit_machine(self, name: str, mbit: int, burst_kib: int = 4, queue_ms: int = 50) -> None:
         """Everything to and from it, also of clients, shares this rate in each direction."""
         number = self.names.index(name) + 1
         for where, device in (((), f"{self.bridge}h{number}"), (("-n", self.space(name)), f"{self.bridge}n{number}")):
-            run("tc", *where, "qdisc", "add", "dev", device, *token_bucket(mbit, burst_kib))
+            run("tc", *where, "qdisc", "add", "dev", device, *token_bucket(mbit, burst_kib, queue_ms))
             self.undo_limits.append(("tc", *where, "qdisc", "del", "dev", device, "root"))
 
     def limit_batches(self, name: str, kib: int) -> None:

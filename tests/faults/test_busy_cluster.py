@@ -5,6 +5,7 @@ No request fails, no part is called sick, the leader stays, and all that was ack
 over twice what a verdict takes).
 """
 
+import concurrent.futures
 import contextlib
 import os
 import shutil
@@ -15,7 +16,7 @@ import pytest
 import devices
 import networks
 from busy_cases import CASES, LIGHT, UPLOADS, Case, Watch, add_guest_and_mount
-from busy_hardware import HOST, NODES, BusyHardware, lacking
+from busy_hardware import BATCH_KIB, HOST, NODES, BusyHardware, lacking
 from busy_load import LARGE, S3, BusyLoad, content
 from hardware import by_role
 from harness import wait_for
@@ -31,6 +32,7 @@ USEFUL_SHARE_MIN = 0.8
 # Background work may take 30 % beside clients. Repair takes more only for chunks with no shard to spare, and these tests have none.
 BESIDE_BACKGROUND_SHARE_MIN = USEFUL_SHARE_MIN * 0.7
 SENT_FOR_A_NEEDED_BYTE_MAX = 1.3
+RECEIVED_FOR_A_NEEDED_BYTE_MAX = 2
 SLOW_MBIT = 10
 
 
@@ -194,6 +196,31 @@ def test_all_nodes_wait_for_one_host_that_reads(tmp_path):
         load.add_uploads(gateway.name, 1, MIB, pause_s=1)
         cluster.limit()
         cluster.assert_stays_healthy()
+
+
+@long
+def test_many_downloads_wait_for_a_link_that_loses_packets(tmp_path):
+    """Its queue is far too short for so many senders, so connections stand still as if their peers were dead."""
+    with busy_cluster(tmp_path, Case(), STRIPES) as cluster:
+        load, gateway, net = cluster.load, cluster.gateway.name, cluster.hardware.net
+        keys, size = [str(number) for number in range(60)], 3 * MIB
+        for key in keys:
+            load.put(cluster.leader.name, key, size)
+        net.limit_batches(gateway, BATCH_KIB)
+        net.limit_machine(gateway, 50, burst_kib=2 * BATCH_KIB, queue_ms=2)
+
+        def is_right(key: str) -> bool:
+            with net.inside(gateway):
+                return load.s3[gateway].send("GET", key) == content(key, size)
+
+        before = net.received_bytes(gateway)
+        with Watch(net, cluster.nodes) as watch, concurrent.futures.ThreadPoolExecutor(len(keys)) as pool:
+            assert all(pool.map(is_right, keys))
+        each = (net.received_bytes(gateway) - before) / (len(keys) * size)
+        print(f"\nbytes that the gateway received for one of its clients: {each:.2f}")
+        assert watch.blames(excused=gateway) == []
+        # Two thirds of the data shards lie on other machines.
+        assert each < 2 / 3 * RECEIVED_FOR_A_NEEDED_BYTE_MAX
 
 
 @long

@@ -30,6 +30,9 @@ impl AdminPorts {
         nodes.retain(|node| node != given && (is_loopback(host_of(node)) == is_local || is_local && is_tls));
         let mut learnt = self.0.borrow_mut();
         learnt.detour.take_if(|detour| !nodes.contains(detour));
+        if learnt.nodes != nodes {
+            tracing::debug!(?nodes, "the admin ports of the nodes have changed");
+        }
         learnt.nodes = nodes;
     }
 

@@ -36,6 +36,8 @@ pub enum SealStory {
     NeverWritten,
     /// One of its records has rotted.
     Rotten,
+    /// After a power cut of all copies one is late, and the others have the same rotten record.
+    RottenBesideLateCopy,
     /// It finds a rotten record at its start, and the other copies find another one at theirs.
     RottenAtStart,
     /// One of its records was written over another, whose checksums are therefore sound.
@@ -105,6 +107,7 @@ async fn tell(cluster: Rc<Cluster>, story: SealStory) {
         SealStory::Forgotten => stories::forgotten(&copies).await,
         SealStory::NeverWritten => stories::never_written(&copies).await,
         SealStory::Rotten => stories::rotten(&copies).await,
+        SealStory::RottenBesideLateCopy => stories::rotten_beside_late_copy(&copies).await,
         SealStory::RottenAtStart => stories::rotten_at_start(&copies).await,
         SealStory::Misdirected => stories::misdirected(&copies).await,
         SealStory::Ahead => stories::ahead(&copies).await,

@@ -64,6 +64,19 @@ pub(super) async fn rotten(copies: &Copies) {
     copies.sleep(copies.cluster.draw.millis(0, 10_000)).await;
 }
 
+pub(super) async fn rotten_beside_late_copy(copies: &Copies) {
+    copies.append_some().await;
+    let mut early = Vec::from_iter(copies.others().chain([copies.witness()]));
+    early.iter().for_each(|holder| holder.crash());
+    let late = early.remove(0);
+    early.iter().for_each(|holder| holder.recover());
+    copies.sleep(copies.cluster.shape.times.disk_silent).await;
+    early.iter().for_each(|holder| holder.rot());
+    copies.seal_within(copies.cluster.shape.times.disk_silent * 5).await;
+    late.recover();
+    copies.sleep(copies.cluster.draw.millis(0, 10_000)).await;
+}
+
 pub(super) async fn rotten_at_start(copies: &Copies) {
     copies.append_some().await;
     copies.witness().rot();

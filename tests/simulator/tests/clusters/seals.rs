@@ -31,6 +31,11 @@ fn absent_copies_make_up_for_a_witness_that_has_rotted() {
 }
 
 #[test]
+fn copy_that_is_late_after_a_power_cut_makes_up_for_rot_in_all_others() {
+    holds(SealStory::RottenBesideLateCopy, &[InjectedBug::ShortSealDropsOthers]);
+}
+
+#[test]
 fn rot_that_is_found_at_a_start_does_not_shorten_the_chunk() {
     holds(SealStory::RottenAtStart, &[InjectedBug::ShardCutAtRot]);
 }

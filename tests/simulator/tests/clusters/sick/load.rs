@@ -24,6 +24,8 @@ const LARGE: usize = 1 << 20;
 /// Each MiB of a chunk prefers another copy. A read asks for three, so that it meets the sick copy, and so that
 /// its time does not depend on which one is local.
 const READ_OFFSETS: [u64; 3] = [0, 1 << 20, 2 << 20];
+/// All clients read this object. A compaction would interleave those of two, and every second MiB can lie on one copy.
+const STORED: &str = "stored";
 /// A volume is read once in each of its largest records, because a compaction may store those in another order.
 const RECORD: usize = 512 << 10;
 const PAUSE: Duration = Duration::from_millis(300);
@@ -100,6 +102,12 @@ pub(super) async fn get(server: &Server, key: &str) -> Vec<u8> {
     found
 }
 
+async fn has_object(server: &Server, key: &str) -> bool {
+    let objects = &server.stack.objects;
+    let Ok(bucket) = objects.bucket(&bucket_name()).await else { return false };
+    objects.head(&bucket, &ObjectKey::new(key).expect("a key")).await.is_ok()
+}
+
 struct Client {
     server: Rc<Server>,
     volume: Volume,
@@ -120,7 +128,9 @@ impl Client {
         for offset in READ_OFFSETS {
             volume.write(offset, bytes.clone()).await.expect("a write");
         }
-        put(&server, &name, bytes.repeat(READ_OFFSETS.len()).into()).await;
+        if !has_object(&server, STORED).await {
+            put(&server, STORED, bytes.repeat(READ_OFFSETS.len()).into()).await;
+        }
         Client { server, volume, bytes, latencies: RefCell::default(), is_stopping: Cell::new(false) }
     }
 
@@ -144,7 +154,7 @@ impl Client {
             Request::SmallPut => put(&self.server, "small", self.bytes.slice(..4 * BLOCK)).await,
             Request::LargePut => put(&self.server, "large", self.bytes.clone()).await,
             Request::LargeGet => {
-                let found = get(&self.server, self.volume.name()).await;
+                let found = get(&self.server, STORED).await;
                 assert!(found.chunks(LARGE).eq(READ_OFFSETS.map(|_| &self.bytes[..])));
             }
             Request::VolumeWrite => self.volume.write(BLOCK as u64, block).await.expect("a write"),
