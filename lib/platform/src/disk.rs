@@ -7,6 +7,7 @@
 
 pub(crate) mod abilities;
 pub mod activity;
+pub mod bad_sectors;
 pub(crate) mod durability;
 pub(crate) mod handover;
 pub(crate) mod parts;
@@ -56,6 +57,7 @@ pub(crate) enum DiskKind {
 #[derive(Clone)]
 pub struct File {
     pub(crate) kind: FileKind,
+    path: Rc<Path>,
     activity: Activity,
     clock: Clock,
 }
@@ -133,6 +135,13 @@ pub enum DiskError {
 }
 
 impl DiskError {
+    /// Whether a read has failed as it does on a bad sector. A device that has failed as a whole answers the same.
+    pub fn is_unreadable(&self) -> bool {
+        use libc::{EBADMSG, EILSEQ, EIO, ENODATA};
+        let DiskError::Io { op: "reading", source, .. } = self else { return false };
+        matches!(source.raw_os_error(), Some(EIO | ENODATA | EILSEQ | EBADMSG))
+    }
+
     /// Converts an error of the operating system into the variant that tells the caller what to do.
     pub(crate) fn from_io(op: &'static str, path: PathBuf, source: io::Error) -> DiskError {
         match source.raw_os_error() {
@@ -201,7 +210,7 @@ impl Disk {
             DiskKind::Real(_) => Clock::real(),
             DiskKind::Simulated(disk) => Clock::simulated(Rc::clone(&disk.process)),
         };
-        Ok(File { kind, activity: self.activity.clone(), clock })
+        Ok(File { kind, path: self.path().join(name).into(), activity: self.activity.clone(), clock })
     }
 
     /// Names of the files, sorted; without `lock` and names that start with a dot.

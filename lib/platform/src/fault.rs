@@ -46,6 +46,10 @@ pub enum DiskFault {
         /// Offset of the block that is overwritten.
         to: u64,
     },
+    /// Reads of the 4 KiB block that holds `offset` fail with EIO until it is written again.
+    BadSector { file: String, offset: u64 },
+    /// The 4 KiB block that holds `offset` becomes zeros, once.
+    ZeroSector { file: String, offset: u64 },
     /// The next write is answered as done but never reaches the device, once.
     LoseNextWrite,
     /// Ends all lasting faults.

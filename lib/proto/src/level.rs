@@ -43,10 +43,11 @@
 //! | 35 | the blobs of files move to remotes; a tree is changed by paths |
 //! | 36 | groups of volumes, root keys, and the trash and clones of each account have indexes; a volume leaves its group when it changes its account, or when the group ends while it is in the trash |
 //! | 37 | the clones of each bucket, the KMS keys that it has used, and retired KMS keys have indexes; the blobs of huge files are released by pages |
+//! | 38 | a move gives up bytes that no shard has; a volume's records repeat the ranges of the one before, and its index knows doubtful ranges |
 
 pub const FIRST: u64 = 1;
 /// The level of this version.
-pub const CURRENT: u64 = 37;
+pub const CURRENT: u64 = 38;
 /// From this level on chunks are transcoded, redundancy can be changed and buckets go to the trash.
 pub const TRANSCODE: u64 = 2;
 /// From this level on there are volumes.
@@ -202,5 +203,7 @@ pub const GROUPS_OF_ONE_ACCOUNT: u64 = 36;
 pub const KEY_AND_CLONE_INDEXES: u64 = 37;
 /// From this level on a command queues the blobs of files that are beyond its bound, as it does those of objects.
 pub const BOUNDED_FILE_DELETES: u64 = 37;
+/// From this level on a move gives up the bytes that no shard has, and volumes can tell which blocks a lost record has changed.
+pub const BOUNDED_DAMAGE: u64 = 38;
 /// The feature level that is assumed for a mount which does not report one. Only one release had such mounts.
 pub const OF_FIRST_MOUNTS: u64 = 12;

@@ -101,6 +101,7 @@ impl Reporter {
             used_keys: gateway.iter().flat_map(|s3| s3.directory.take_used_account_keys()).collect(),
             unsealed_volume_bytes: unsealed_bytes.unwrap_or(0),
             cold_node: cold.as_ref().map(ColdService::report),
+            stopped_replicas: Vec::new(),
             failing_worker: longest_failing_worker(self.meta.platform()),
         })
     }

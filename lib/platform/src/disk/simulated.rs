@@ -146,7 +146,7 @@ impl SimDisk {
         let Some(state) = self.device.files.borrow().get(name).cloned() else { return Ok(None) };
         let len = state.borrow().len() as usize;
         self.finish(Work::Read, len).await;
-        self.check_read(&self.path.join(name))?;
+        self.check_read(&self.path.join(name), state.borrow().is_readable(0, len))?;
         let bytes = state.borrow().read(0, len).to_vec();
         Ok(Some(bytes))
     }
@@ -186,10 +186,10 @@ impl SimDisk {
         Ok(())
     }
 
-    fn check_read(&self, path: &Path) -> Result<(), DiskError> {
+    fn check_read(&self, path: &Path, is_readable: bool) -> Result<(), DiskError> {
         let world = &self.process.world;
         let drawn = world.faulty(self.process.host) && world.disk_random.chance(world.options.read_fails);
-        if drawn || self.device.faults.borrow().read_fails {
+        if drawn || !is_readable || self.device.faults.borrow().read_fails {
             return Err(self.input_output("reading", path));
         }
         Ok(())
@@ -280,7 +280,7 @@ impl SimFile {
         self.disk.process.check_alive().await;
         let ends_at = self.disk.process.world.now() + self.disk.latency(Work::Read, len, Some(self.position(offset)));
         self.disk.complete_at(Work::Read, ends_at).await;
-        self.disk.check_read(&self.path)?;
+        self.disk.check_read(&self.path, self.state.borrow().is_readable(offset, len))?;
         Ok(self.state.borrow().read(offset, len))
     }
 

@@ -70,6 +70,8 @@ pub(crate) struct FileState {
     pending: Vec<Pending>,
     /// The pages that were punched out. They hold zeros and take no room.
     holes: BTreeSet<u64>,
+    /// The pages that cannot be read.
+    unreadable: BTreeSet<u64>,
 }
 
 /// A change that no flush has made durable.
@@ -203,6 +205,16 @@ impl Device {
                     file.borrow_mut().copy_page(from / BLOCK_U64, to / BLOCK_U64);
                 }
             }
+            DiskFault::ZeroSector { file, offset } => {
+                if let Some(file) = self.files.borrow().get(&file) {
+                    file.borrow_mut().replace_page(offset / BLOCK_U64, Buffer::zeros(BLOCK));
+                }
+            }
+            DiskFault::BadSector { file, offset } => {
+                if let Some(file) = self.files.borrow().get(&file) {
+                    file.borrow_mut().unreadable.insert(offset / BLOCK_U64);
+                }
+            }
         }
     }
 
@@ -280,6 +292,11 @@ impl FileState {
         buffer
     }
 
+    pub(crate) fn is_readable(&self, offset: u64, len: usize) -> bool {
+        let end = self.len.min(offset.saturating_add(len as u64));
+        offset >= end || self.unreadable.range(offset / BLOCK_U64..end.div_ceil(BLOCK_U64)).next().is_none()
+    }
+
     /// Bytes that a write up to `end` would allocate.
     pub(crate) fn growth_to(&self, end: u64) -> u64 {
         end.saturating_sub(self.len.next_multiple_of(BLOCK_U64))
@@ -321,6 +338,7 @@ impl FileState {
         }
         for (page, content) in (first_page..).zip(&pages) {
             self.holes.remove(&page);
+            self.unreadable.remove(&page);
             let old = self.pages.insert(page, content.clone());
             self.before.entry(page).or_insert(old);
         }
@@ -334,6 +352,7 @@ impl FileState {
             self.before.entry(page).or_insert(old);
         }
         self.holes.split_off(&len.div_ceil(BLOCK_U64));
+        self.unreadable.split_off(&len.div_ceil(BLOCK_U64));
         self.len = len;
         self.pending.push(Pending { completes_at, change: Change::Len(len) });
         self.zero_behind_end();
@@ -440,10 +459,13 @@ impl FileState {
     }
 
     fn copy_page(&mut self, from: u64, to: u64) {
+        self.replace_page(to, self.pages.get(&from).cloned().unwrap_or_else(|| Buffer::zeros(BLOCK)));
+    }
+
+    fn replace_page(&mut self, to: u64, content: Bytes) {
         if to * BLOCK_U64 >= self.len {
             return;
         }
-        let content = self.pages.get(&from).cloned().unwrap_or_else(|| Buffer::zeros(BLOCK));
         self.pages.insert(to, content.clone());
         if let Some(before) = self.before.get_mut(&to) {
             *before = Some(content);

@@ -84,6 +84,43 @@ pub struct ServerReport {
     /// Present if it serves reads of cold data.
     #[prost(message, optional, tag = "16")]
     pub cold_node: Option<crate::cold_reads::ColdNode>,
+    #[prost(message, repeated, tag = "17")]
+    pub stopped_replicas: Vec<StoppedReplica>,
+}
+
+/// A replica of the metadata that does not serve, although its process runs.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct StoppedReplica {
+    /// Its data directory.
+    #[prost(string, tag = "1")]
+    pub dir: String,
+    /// The error, with the file and the offset if they are known.
+    #[prost(string, tag = "2")]
+    pub why: String,
+    /// Its files are damaged. Otherwise its disk fails as a whole, is full, or an entry cannot be applied.
+    #[prost(bool, tag = "3")]
+    pub is_damaged: bool,
+    /// It is set aside, and waits for the other replicas to refill it.
+    #[prost(bool, tag = "4")]
+    pub awaits_refill: bool,
+}
+
+/// A check that is repeated for ever, such as the comparison of the replicas' states.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct PeriodicCheck {
+    /// Its name in `bixi task list`.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// For a check of one disk.
+    #[prost(uint64, optional, tag = "2")]
+    pub disk: Option<u64>,
+    #[prost(uint64, tag = "3")]
+    pub period_ms: u64,
+    /// How long ago it last ran to its end, if that is known.
+    #[prost(uint64, optional, tag = "4")]
+    pub ended_ago_ms: Option<u64>,
+    #[prost(bool, tag = "5")]
+    pub is_overdue: bool,
 }
 
 /// The drive and the latency of a store. Unknown values are empty or 0.
@@ -169,6 +206,9 @@ pub struct HealthView {
     /// The first few mounts and attachments of older programs, while files that are due for a remote wait for them.
     #[prost(string, repeated, tag = "25")]
     pub awaited_by_cold_files: Vec<String>,
+    /// Of a check that each disk has, the one that has ended longest ago.
+    #[prost(message, repeated, tag = "26")]
+    pub checks: Vec<PeriodicCheck>,
 }
 
 /// A replica whose file system cannot hold a snapshot beside its state.
