@@ -256,6 +256,16 @@ pub struct AskToCompact {
     /// 0 says that the copying has ended.
     #[prost(uint64, tag = "2")]
     pub live_bytes: u64,
+    /// The owner sends [`NoteExpanded`]. Older programs do not.
+    #[prost(bool, tag = "3")]
+    pub notes_expansion: bool,
+}
+
+/// The owner of a volume has copied bytes of a compressed chunk into this one. See [`ChunkRow::is_expanded`].
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct NoteExpanded {
+    #[prost(uint64, tag = "1")]
+    pub chunk: u64,
 }
 
 #[cfg(test)]

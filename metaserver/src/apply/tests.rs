@@ -491,6 +491,7 @@ mod blob_queue;
 mod bucket_snapshots;
 mod counters;
 mod disks;
+mod expanded_chunks;
 mod imports;
 mod indexes;
 mod ledger;

@@ -1,7 +1,7 @@
 //! Which chunk is worth compacting, and how long writers wait when compaction is behind. No IO, no clock.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use platform::clock::Instant;
@@ -19,6 +19,10 @@ const SLOWED_MAX: Duration = Duration::from_millis(500);
 const PROGRESS_WINDOW: Duration = Duration::from_secs(2);
 /// For how long the disks count as full after they were found so.
 const NO_ROOM_WINDOW: Duration = Duration::from_secs(30);
+/// For how long a compressed chunk is left alone whose compaction would take room.
+const POSTPONED_FOR: Duration = Duration::from_secs(300);
+/// So many chunks that have taken compressed data are remembered. The rows of older ones say so themselves.
+const EXPANDED_MAX: usize = 16;
 
 /// What [`crate::volume::maintenance::compaction`] remembers between its rounds.
 pub(crate) struct CompactionPolicy {
@@ -35,6 +39,12 @@ pub(crate) struct CompactionPolicy {
     no_room: Cell<Option<Instant>>,
     /// Since when the leader has admitted no compaction, and when it last refused one.
     refused: Cell<Option<(Instant, Instant)>>,
+    /// The last chunks that were reported for having taken compressed data.
+    expanded: RefCell<BTreeSet<u64>>,
+    /// For compressed chunks: the live bytes from which on they are not worth emptying.
+    dense_from: RefCell<BTreeMap<u64, u64>>,
+    /// Until when chunks are left alone.
+    postponed: RefCell<BTreeMap<u64, Instant>>,
 }
 
 impl CompactionPolicy {
@@ -47,7 +57,43 @@ impl CompactionPolicy {
             striped: RefCell::default(),
             no_room: Cell::new(None),
             refused: Cell::default(),
+            expanded: RefCell::default(),
+            dense_from: RefCell::default(),
+            postponed: RefCell::default(),
         }
+    }
+
+    pub(crate) fn is_expanded(&self, chunk: u64) -> bool {
+        self.expanded.borrow().contains(&chunk)
+    }
+
+    pub(crate) fn note_expanded(&self, chunk: u64) {
+        let mut expanded = self.expanded.borrow_mut();
+        if expanded.len() == EXPANDED_MAX {
+            expanded.pop_first();
+        }
+        expanded.insert(chunk);
+    }
+
+    /// Records the logical length of a compressed chunk. The padding that a copy would have again does not count as dead.
+    pub(crate) fn note_compressed(&self, chunk: u64, len: u64, stripe: u64) {
+        let dead_max = (len / 8).max(2 * stripe).max(self.chunk_len / 64);
+        self.dense_from.borrow_mut().insert(chunk, len.saturating_sub(dead_max));
+    }
+
+    /// Whether a compressed chunk has too little dead data to be emptied.
+    pub(crate) fn is_dense(&self, chunk: u64, live_bytes: u64) -> bool {
+        self.dense_from.borrow().get(&chunk).is_some_and(|from| live_bytes >= *from)
+    }
+
+    pub(crate) fn postpone(&self, chunk: u64, now: Instant) {
+        let mut postponed = self.postponed.borrow_mut();
+        postponed.retain(|_, until| now < *until);
+        postponed.insert(chunk, now + POSTPONED_FOR);
+    }
+
+    pub(crate) fn is_postponed(&self, chunk: u64, now: Instant) -> bool {
+        self.postponed.borrow().get(&chunk).is_some_and(|until| now < *until)
     }
 
     pub(crate) fn lacks_room(&self, now: Instant) -> bool {
@@ -169,7 +215,7 @@ fn over(full: &[(u64, u64)], chunk_len: u64, waste: Waste) -> u64 {
 mod tests {
     use std::time::Duration;
 
-    use super::{SLOWED, SLOWED_MAX, Waste, least_alive, over, share_of_wait};
+    use super::{CompactionPolicy, Instant, SLOWED, SLOWED_MAX, Waste, least_alive, over, share_of_wait};
 
     const CHUNK: u64 = 63 << 20;
 
@@ -202,5 +248,13 @@ mod tests {
         let some_dead: Vec<_> = chunks(50, 10).into_iter().chain(chunks(50, 2)).collect();
         assert!(least_alive(some_dead, CHUNK, Waste::Kept).is_some());
         assert_eq!(over(&chunks(100, 9), CHUNK, Waste::Idle) + over(&chunks(1, 1), CHUNK, Waste::Idle), 0);
+    }
+
+    #[test]
+    fn a_short_compressed_chunk_is_emptied_only_for_its_dead_data() {
+        let policy = CompactionPolicy::new(CHUNK, Instant(0));
+        policy.note_compressed(7, 20 << 20, 256 << 10);
+        assert_eq!([19, 17].map(|mib| policy.is_dense(7, mib << 20)), [true, false]);
+        assert!(!policy.is_dense(8, CHUNK), "plain chunks are merged");
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use proto::level;
 use proto::members::why;
 use proto::rows::{ChunkRow, ChunkState, SPACE_MIN, ShardRow};
-use proto::space::{REWRITTEN_LEN_MIN, compaction_stripes};
+use proto::space::{AskToCompact, REWRITTEN_LEN_MIN, compaction_stripes};
 use types::ids::ChunkId;
 use types::redundancy::Redundancy;
 
@@ -69,11 +69,12 @@ impl Pool {
         self.is_due_for_compaction(chunk, row).then(|| self.copying_of(chunk, row))?
     }
 
-    /// Plans what the owner of a volume does to empty a chunk, unless that would only take more of a pool that is nearly full.
-    pub(crate) fn volume_compaction_for(&self, chunk: u64, row: &ChunkRow) -> Option<ChunkJob> {
+    /// Plans what the owner of a volume does to empty a chunk, unless that would take room for longer than a moment.
+    pub(crate) fn volume_compaction_for(&self, ask: AskToCompact, row: &ChunkRow) -> Option<ChunkJob> {
+        let is_noted = ask.notes_expansion && self.level >= level::BOUNDED_DAMAGE;
         let shrinks_again = self.facts.aged_clock_s.is_some() && row.live_bytes < row.logical_len() / 8 * 7;
-        let is_useful = !row.grows_by_compaction() || shrinks_again || self.fullest(row) < FULL_FILL;
-        is_useful.then(|| self.copying_of(chunk, row))?
+        let is_useful = !row.grows_by_compaction() || shrinks_again && (is_noted || self.fullest(row) >= FULL_FILL);
+        is_useful.then(|| self.copying_of(ask.chunk, row))?
     }
 
     fn copying_of(&self, chunk: u64, row: &ChunkRow) -> Option<ChunkJob> {
@@ -117,6 +118,13 @@ impl Pool {
     pub(super) fn is_due_for_compaction(&self, chunk: u64, row: &ChunkRow) -> bool {
         let is_reclaimed = self.facts.reclaim.as_ref().is_some_and(|reclaim| is_among(&reclaim.compacted, chunk));
         self.has_dead_share(row, if is_reclaimed { RECLAIMED_SHARE } else { self.dead_share_max(row) })
+            && (!takes_room(row) || self.facts.aged_clock_s.is_some() && (is_reclaimed || self.is_worth_expanding(row)))
+    }
+
+    /// Whether the room of a compressed chunk's dead bytes is needed, and its copy would be compressed at once.
+    fn is_worth_expanding(&self, row: &ChunkRow) -> bool {
+        let marks_copy = self.level >= level::BOUNDED_DAMAGE && row.grows_by_compaction();
+        self.fullest(row) >= if marks_copy { TIGHT_FILL } else { FULL_FILL }
     }
 
     /// Whether the chunk is not due for compaction yet, but will be when one of its disks takes no more, or when it is released.
@@ -156,9 +164,10 @@ impl Pool {
         row.shards.iter().filter_map(fill).max().unwrap_or(0)
     }
 
-    /// Whether even a chunk that is hardly filled should become stripes.
+    /// Whether a chunk is compressed at once, and becomes stripes even if it is hardly filled.
     pub(super) fn wants_every_byte(&self, chunk: u64, row: &ChunkRow) -> bool {
-        !self.facts.keeps_shards && (self.is_finished_by_reclaim(chunk) || self.fullest(row) >= FULL_FILL)
+        !self.facts.keeps_shards
+            && (row.is_expanded || self.is_finished_by_reclaim(chunk) || self.fullest(row) >= FULL_FILL)
     }
 
     fn is_finished_by_reclaim(&self, chunk: u64) -> bool {
@@ -234,12 +243,22 @@ impl Pool {
         };
         let holds_blobs = row.state() == ChunkState::Open && !row.of_volume && row.committed_len > 0;
         let is_heeded = !self.facts.older_sessions.contains(&row.session);
-        holds_blobs && is_heeded && (self.is_finished_by_reclaim(chunk) || is_wasteful())
+        let awaits_compression = row.is_expanded && !row.released && self.facts.aged_clock_s.is_some();
+        is_heeded && (awaits_compression || holds_blobs && (self.is_finished_by_reclaim(chunk) || is_wasteful()))
     }
 }
 
 fn count_on(shards: &[ShardRow], disk: u64) -> u64 {
     shards.iter().filter(|shard| shard.disk == disk).count() as u64
+}
+
+/// Whether the uncompressed copy of a compressed chunk's live bytes, with its padding, takes more raw bytes than the chunk.
+fn takes_room(row: &ChunkRow) -> bool {
+    row.frames.and(row.redundancy.policy()).is_some_and(|policy| {
+        let written_as = compaction_stripes(row, row.live_bytes).unwrap_or(policy.small().policy);
+        let raw = row.live_bytes.saturating_mul(written_as.shards() as u64) / written_as.needed() as u64;
+        raw.saturating_add(raw / FULL_DISK_SHARE) > row.sealed_len.saturating_mul(policy.shards() as u64)
+    })
 }
 
 /// Whether more than one `share`th of `len` bytes would be freed by compacting the chunk, and more than its padding takes.
@@ -250,7 +269,8 @@ fn is_compactable(row: &ChunkRow, len: u64, share: u64) -> bool {
     };
     let dead = len.saturating_sub(row.live_bytes);
     let is_closed = row.state() == ChunkState::Sealed && row.released && !row.of_volume;
-    is_closed && row.live_bytes > 0 && row.logical_len() >= REWRITTEN_LEN_MIN && dead > (len / share).max(stripe)
+    let has_size = row.live_bytes > 0 && row.logical_len() >= REWRITTEN_LEN_MIN;
+    is_closed && has_size && !row.has_harmful_loss() && dead > (len / share).max(stripe)
 }
 
 /// Whether `bixi reclaim` would compact the chunk, while compression can run.
@@ -430,11 +450,56 @@ mod tests {
     }
 
     #[test]
-    fn without_compression_a_compressed_chunk_is_compacted_only_if_that_frees_space() {
-        let compacts = |aged_clock_s, live| reason(&pool(0, aged_clock_s), &compressed(live)) == Some(why::COMPACT);
-        assert_eq!(
-            [compacts(Some(0), 49), compacts(None, 49), compacts(None, 13), compacts(None, 12)],
-            [true, false, false, true]
+    fn compressed_chunk_is_compacted_only_if_that_frees_room_or_its_copy_is_compressed_at_once() {
+        const NOW: u64 = level::BOUNDED_DAMAGE;
+        // The feature level, the fill, whether compression runs, and the most live percent at which it is compacted.
+        let cases = [
+            (NOW, 0, true, 23),
+            (NOW, 600, true, 74),
+            (NOW - 1, 600, true, 23),
+            (NOW - 1, 900, true, 87),
+            (NOW, 0, false, 12),
+        ];
+        for (level, fill, compresses, live_max) in cases {
+            let pool = Pool { level, ..pool(fill, compresses.then_some(0)) };
+            let found = (1..=100).rfind(|live| reason(&pool, &compressed(*live)) == Some(why::COMPACT));
+            assert_eq!(found, Some(live_max), "level {level}, fill {fill}");
+        }
+        let mut reclaiming = pool(0, Some(0));
+        reclaiming.facts.reclaim = Some(Arc::new(Reclaimed { compacted: vec![9], finished: vec![9] }));
+        assert_eq!(reason(&reclaiming, &compressed(96)), Some(why::COMPACT));
+    }
+
+    #[test]
+    fn few_live_bytes_of_compressed_stripes_are_not_made_larger_copies() {
+        let mut row = ChunkRow { sealed_len: 1 << 20, live_bytes: 3 << 20, ..compressed(0) };
+        row.frames = row.frames.map(|frames| Frames { stored_len: 4 << 20, ..frames });
+        assert_eq!([0, 600].map(|fill| reason(&pool(fill, Some(0)), &row)), [None, None]);
+    }
+
+    #[test]
+    fn copy_of_compressed_bytes_is_released_and_compressed_before_it_has_aged() {
+        let pool = pool(0, Some(0));
+        for of_volume in [false, true] {
+            let copy = ChunkRow { is_expanded: true, of_volume, ..chunk(100) };
+            assert_eq!(reason(&pool, &copy), Some(why::COMPRESS));
+            assert!(!pool.wants_release(9, &copy));
+            assert!(pool.wants_release(9, &ChunkRow { state: ChunkState::Open.into(), released: false, ..copy }));
+        }
+    }
+
+    #[test]
+    fn volume_expands_a_compressed_chunk_only_if_its_copy_is_compressed_at_once() {
+        let admits = |level, aged_clock_s, notes_expansion, live| {
+            let ask = AskToCompact { chunk: 9, live_bytes: 1, notes_expansion };
+            Pool { level, ..pool(0, aged_clock_s) }.volume_compaction_for(ask, &compressed(live)).is_some()
+        };
+        let level = level::BOUNDED_DAMAGE;
+        assert!(admits(level, Some(0), true, 40) && admits(level - 1, None, false, 20));
+        assert!(
+            !admits(level - 1, Some(0), true, 40)
+                && !admits(level, Some(0), false, 40)
+                && !admits(level, None, true, 40)
         );
     }
 }
