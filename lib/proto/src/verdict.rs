@@ -157,6 +157,9 @@ pub struct SickParts {
     pub unmeasured_disks: Vec<u64>,
     #[prost(message, required, tag = "4")]
     pub own: OwnVerdicts,
+    /// Not all disks fit into the lists, so writers judge the speed of the others themselves.
+    #[prost(bool, tag = "5")]
+    pub is_partial: bool,
 }
 
 impl Verdict {

@@ -11,7 +11,12 @@ use crate::consensus::replica::ReplicaError;
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 
+/// An answer names at most so many chunks to release. The others follow when these are released.
+const RELEASES_MAX: usize = 1024;
+
 /// Records a heartbeat. The answer names the sender's ended sessions, its removed disks, and the sick parts.
+///
+/// Each list of the answer has a fixed bound, or is a part of one in the heartbeat.
 pub(crate) async fn receive(context: &Context, beat: Heartbeat) -> Result<HeartbeatAck, MetaServerError> {
     if !context.replica.is_leader() {
         return Err(ReplicaError::NotLeader(context.replica.leader()).into());
@@ -50,6 +55,7 @@ pub(crate) async fn receive(context: &Context, beat: Heartbeat) -> Result<Heartb
         beat.measures.iter().for_each(|measures| liveness.record_measures(&measures.disks, now));
         liveness.record_disks(beat.disks, &table.rows, now)
     };
+    chunks_to_release.truncate(RELEASES_MAX);
     let has_mixed_devices = table.devices.is_some();
     let advice = WriteAdvice {
         has_mixed_devices,

@@ -59,8 +59,17 @@ struct JudgedLink {
 struct RoundTrip {
     came: Instant,
     time_us: u64,
-    /// Another echo that its sender made at the same time was much quicker, so it has not waited for the sender's own link.
-    is_outrun: bool,
+    /// The quickest echo that its sender made at the same time.
+    quickest_us: u64,
+}
+
+impl RoundTrip {
+    /// Whether another echo shows that this one has not waited for its sender's own link. That echo must be much quicker, and
+    /// also quicker than the link's traffic: on a full link, a connection that loses packets is several times slower than the others.
+    fn is_outrun(self, echo_bytes: u32, sender: Load) -> bool {
+        let carried_bytes = sender.link_bytes_per_s.saturating_mul(self.quickest_us) / 1_000_000;
+        self.quickest_us <= self.time_us / SLOW_FACTOR && carried_bytes < echo_bytes.into()
+    }
 }
 
 impl Machine {
@@ -95,8 +104,10 @@ impl JudgedLink {
 
     /// The same, without what the `loads` of its ends can explain.
     fn unexplained_us(&self, echo_bytes: u32, mut loads: [Load; 2], now: Instant) -> u64 {
-        for (end, _) in self.round_trips(now).filter(|(_, trip)| trip.is_outrun) {
-            loads[end].link_bytes_per_s = 0;
+        for (end, trip) in self.round_trips(now) {
+            if trip.is_outrun(echo_bytes, loads[end]) {
+                loads[end].link_bytes_per_s = 0;
+            }
         }
         let unexplained = |(_, trip): (usize, RoundTrip)| unexplained_us(trip.time_us, echo_bytes, loads);
         self.round_trips(now).map(unexplained).max().unwrap_or(0)
@@ -148,7 +159,7 @@ impl LinkJudge {
                 continue;
             }
             let time_us = echo.round_trip_us.unwrap_or(NO_ANSWER_US);
-            link.echoes[end] = Some(RoundTrip { came: now, time_us, is_outrun: quickest_us <= time_us / SLOW_FACTOR });
+            link.echoes[end] = Some(RoundTrip { came: now, time_us, quickest_us });
             link.is_fresh = true;
         }
     }

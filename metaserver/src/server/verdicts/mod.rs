@@ -31,6 +31,11 @@ pub(crate) const HEARTBEAT_ROUND: Duration = Duration::from_millis(1200);
 const ADOPTS_FOR: Duration = Duration::from_secs(15);
 /// The shortest time between two transfers of the leadership away from a sick part.
 const TRANSFER_PAUSE: Duration = Duration::from_secs(60);
+/// The most disks in each list of a heartbeat's answer. Grants avoid the others all the same, and writers and readers find them
+/// slow or silent by themselves.
+const TOLD_DISKS_MAX: usize = 1024;
+/// The most verdicts on one machine that it is told. Those on its links come last, and a new leader finds them again.
+const TOLD_VERDICTS_MAX: usize = 256;
 
 #[derive(Default)]
 pub(crate) struct Verdicts {
@@ -155,13 +160,17 @@ impl Verdicts {
             } else if verdict.sickness() == Sickness::SlowMachine || verdict.is_of_link() && is_own {
                 slow_disks.extend(disks_of(&table.nodes, verdict.nodes.iter().filter(|named| *named != node)));
             }
-            verdicts.extend(is_own.then(|| verdict.clone()));
+            verdicts.extend(is_own.then_some(verdict));
         }
         let transfer_pause_ms = self.transfer_pause_ends.saturating_since(now).as_millis() as u64;
+        verdicts.sort_by_key(|verdict| (verdict.is_of_link(), verdict.sickness() != Sickness::SlowMachine));
+        let verdicts = verdicts.into_iter().take(TOLD_VERDICTS_MAX).cloned().collect();
+        // The same disks are named each time. Changing ones would make writers leave their chunks again and again.
         Some(SickParts {
-            slow_disks: slow_disks.into_iter().collect(),
-            silent_disks: self.silent_disks.clone(),
-            unmeasured_disks: self.unmeasured_disks.clone(),
+            is_partial: slow_disks.len().max(self.unmeasured_disks.len()) > TOLD_DISKS_MAX,
+            slow_disks: slow_disks.into_iter().take(TOLD_DISKS_MAX).collect(),
+            silent_disks: self.silent_disks.iter().copied().take(TOLD_DISKS_MAX).collect(),
+            unmeasured_disks: self.unmeasured_disks.iter().copied().take(TOLD_DISKS_MAX).collect(),
             own: OwnVerdicts { term: self.term, verdicts, transfer_pause_ms },
         })
     }

@@ -223,6 +223,13 @@ fn carrying(mbit: u64) -> Option<Load> {
 }
 
 #[test]
+fn quicker_echo_on_a_full_link_does_not_make_the_other_link_slow() {
+    let verdicts = |link_us| Cluster { link_us, load: |_| carrying(100), ..Cluster::new(3) }.after(20).len();
+    assert_eq!(verdicts(|one, other| Some(if one + other == 2 { 115_000 } else { 18_000 })), 0);
+    assert_eq!(verdicts(|one, other| Some(if one + other == 2 { 115_000 } else { 1_000 })), 1);
+}
+
+#[test]
 fn disk_below_20_ms_is_slow_from_2_ms_and_twenty_times_its_peers() {
     let verdicts = |disk_us| Cluster { disk_us, ..Cluster::new(3) }.after(5).len();
     assert_eq!(verdicts(|disk| Some(if disk == 1 { 2_000 } else { 20 })), 1);
@@ -303,4 +310,27 @@ fn one_link_of_a_machine_is_not_blamed_while_load_may_hide_that_all_are_slow() {
         Cluster { link_us, load: |node| lagging(if node == 2 { SLOW } else { 0 }), ..Cluster::new(3) }.after(20),
         []
     );
+}
+
+#[test]
+fn answer_stays_small_with_thousands_of_sick_disks_and_says_that_it_is_partial() {
+    let verdict = |sickness: Sickness, nodes: &[u64], disks: Vec<u64>| proto::verdict::Verdict {
+        sickness: sickness.into(),
+        nodes: nodes.iter().map(|node| format!("n{node}")).collect(),
+        disks,
+        ..Default::default()
+    };
+    let mut cluster = Cluster::new(3);
+    assert!(cluster.told[0].as_ref().is_some_and(|told| !told.is_partial));
+    let verdicts = &mut cluster.verdicts;
+    verdicts.listed.extend((1..5000).map(|other| verdict(Sickness::SlowLink, &[0, other], Vec::new())));
+    verdicts.listed.extend((0..5000).map(|disk| verdict(Sickness::SlowDisk, &[disk], vec![disk])));
+    verdicts.silent_disks = (5000..10_000).collect();
+    verdicts.unmeasured_disks = (10_000..15_000).collect();
+    let told = verdicts.for_node("n0", &cluster.table, cluster.now).expect("verdicts");
+    for disks in [&told.slow_disks, &told.silent_disks, &told.unmeasured_disks] {
+        assert!(disks.len() == super::TOLD_DISKS_MAX && disks.is_sorted());
+    }
+    assert!(told.is_partial && told.own.verdicts.len() == super::TOLD_VERDICTS_MAX);
+    assert_eq!(told.own.verdicts[0].disks, [0], "its own disk is never left out");
 }
