@@ -141,6 +141,9 @@ pub struct SnapshotFacts {
     pub cluster: u64,
     /// The number of objects or files that it lacks because they could not be read.
     pub left_out_count: u64,
+    /// The reading of that cluster's clock that belongs to `unix_ms`. Releases before 0.38 did not record it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub clock_ms: Option<u64>,
 }
 
 impl SnapshotFacts {

@@ -10,6 +10,8 @@ use crate::site::rows::{DatasetKind, Moment, matches_pattern};
 pub const REMOTES_MAX: usize = 64;
 /// A job keeps so many of its notes, and counts the others.
 pub const NOTES_MAX: usize = 200;
+/// A rehearsal becomes a job of its own if no backup has brought one for this long.
+pub const REHEARSAL_PERIOD_MS: u64 = 26 * 3_600_000;
 
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct RemoteRow {

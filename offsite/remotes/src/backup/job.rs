@@ -4,7 +4,9 @@ use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use mirror::context::SiteContext;
+use platform::clock::Instant;
 use proto::remote::change::{JobReport, NoteFindings, RemoteChange};
+use proto::remote::questions;
 use proto::remote::rows::{BackupPlan, JobCounters, JobNote, JobRow, NOTES_MAX, PackFate, RemoteRow};
 use proto::site::rows::Moment;
 use restic::key::MasterKey;
@@ -31,6 +33,9 @@ pub(super) struct Job<'a> {
     pub reporter: &'a JobReporter,
     /// The highest [`restic::files::SnapshotFacts::order`] in the repository, once a backup has read its catalog.
     pub last_order: Cell<u64>,
+    /// When this worker has taken the job up, by its steady clock and by its wall clock.
+    pub started: Instant,
+    pub started_unix_ms: u64,
 }
 
 /// How far a job is, and what it has to say.
@@ -128,6 +133,17 @@ impl JobReporter {
 }
 
 impl Job<'_> {
+    /// The cluster clock.
+    pub async fn clock_ms(&self) -> Result<u64> {
+        Ok(self.meta.ask(questions::Jobs).await?.clock_ms)
+    }
+
+    /// The wall clock, without any jump ahead since the job's start.
+    pub fn cautious_unix_ms(&self) -> u64 {
+        let clock = self.site.clock();
+        clock.unix_ms().min(self.started_unix_ms + clock.now().saturating_since(self.started).as_millis() as u64)
+    }
+
     pub fn plan(&self) -> Result<&BackupPlan> {
         self.remote.plan.as_ref().ok_or_else(|| RemoteError::Conflict("the backups were stopped".into()))
     }

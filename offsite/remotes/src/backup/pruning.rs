@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 
 use proto::remote::change::{NoteFindings, RemoteChange};
 use proto::remote::rows::PackFate;
+use proto::site::rows::Moment;
 use restic::chunker::Chunk;
 use restic::files::{BlobKind, FileKind, IndexFile, IndexedPack};
 use restic::id::Id;
@@ -34,8 +35,8 @@ pub(super) async fn expire(job: &Job<'_>, known: Catalog) -> Result<Catalog> {
     let mut catalog = known.updated(&job.files, &job.key).await?;
     let rules = job.plan()?.keep;
     catalog.problems.iter().for_each(|problem| job.reporter.note_problem("", problem));
-    let now_ms = job.site.clock().unix_ms();
-    let expired = catalog.by_dataset().flat_map(|backups| retention::expired(backups, rules, now_ms));
+    let now = Moment { unix_ms: job.site.clock().unix_ms(), clock_ms: job.clock_ms().await? };
+    let expired = catalog.by_dataset().flat_map(|backups| retention::expired(backups, rules, now));
     let mut expired: BTreeSet<Id> = expired.map(|backup| backup.id).collect();
     let is_own = |last: &Backup| last.is_made_by(job.site.cluster(), job.remote);
     for of_name in catalog.by_dataset() {

@@ -3,7 +3,7 @@
 
 use proto::level;
 use proto::remote::change::RemoteChange;
-use proto::remote::rows::{JobKind, RemoteRow};
+use proto::remote::rows::{JobKind, REHEARSAL_PERIOD_MS, RemoteRow};
 use restic::files::{BlobKind, FileKind};
 use restic::id::Id;
 use restic::tree::{Node, NodeKind};
@@ -19,8 +19,6 @@ const DATASETS: usize = 4;
 const FILES: usize = 4;
 /// A backup ends with a rehearsal if the last one is older than this, or than the plan's interval.
 const AFTER_BACKUP_MS: u64 = 3_600_000;
-/// A rehearsal becomes a job of its own if no backup has brought one for this long.
-const PERIOD_MS: u64 = 26 * 3_600_000;
 
 pub(super) async fn follows_backup(job: &Job<'_>, catalog: &Catalog, clock_ms: u64) -> Result<bool> {
     let every_ms = Some(job.plan()?.every_ms).filter(|every_ms| *every_ms != 0).unwrap_or(u64::MAX);
@@ -32,7 +30,7 @@ pub(super) async fn follows_backup(job: &Job<'_>, catalog: &Catalog, clock_ms: u
 /// Whether a rehearsal is due as a job of its own. The first one follows a backup.
 pub(super) fn is_overdue(remote: &RemoteRow, clock_ms: u64) -> bool {
     let last = remote.record.rehearsal.as_ref().filter(|_| remote.plan.is_some() && remote.outage.is_none());
-    last.is_some_and(|last| clock_ms >= last.attempt_clock_ms + PERIOD_MS)
+    last.is_some_and(|last| clock_ms >= last.attempt_clock_ms + REHEARSAL_PERIOD_MS)
 }
 
 pub(super) async fn rehearse(job: &Job<'_>, catalog: &Catalog) -> Result<()> {

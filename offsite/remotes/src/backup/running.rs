@@ -92,6 +92,8 @@ async fn work(
         locker,
         reporter,
         last_order: Default::default(),
+        started: context.site.clock().now(),
+        started_unix_ms: context.site.clock().unix_ms(),
     };
     let result = tokio::select! {
         biased;

@@ -76,8 +76,9 @@ impl Worker for Backups {
 }
 
 fn due_job(row: &RemoteRow, clock_ms: u64) -> Option<JobKind> {
+    // The rehearsal goes first: it is short, and backups that keep failing may always be due.
     let rehearsal = super::rehearsing::is_overdue(row, clock_ms).then_some(JobKind::Rehearsal);
-    is_backup_due(row, clock_ms).then_some(JobKind::Backup).or(rehearsal)
+    rehearsal.or(is_backup_due(row, clock_ms).then_some(JobKind::Backup))
 }
 
 fn is_backup_due(row: &RemoteRow, clock_ms: u64) -> bool {

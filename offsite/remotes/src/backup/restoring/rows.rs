@@ -66,10 +66,8 @@ impl<'a> RowSender<'a> {
                 page.push(item);
             }
             // Object ages and lock periods have kept running since the backup was made.
-            let clock_ms = manifest
-                .taken
-                .clock_ms
-                .saturating_add(job.site.clock().unix_ms().saturating_sub(manifest.taken.unix_ms));
+            let clock_ms =
+                manifest.taken.clock_ms.saturating_add(job.cautious_unix_ms().saturating_sub(manifest.taken.unix_ms));
             job.meta.change(RemoteChange::RestoreRows(RestoreRows { items: page, clock_ms, local: *local })).await?;
         }
         Ok(())

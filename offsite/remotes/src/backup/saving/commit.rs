@@ -22,6 +22,7 @@ pub(super) async fn finish(
     job.reporter.lag_ms.update(|longest| longest.max(pending.lag_ms));
     let facts = SnapshotFacts {
         unix_ms: pending.taken.unix_ms.saturating_sub(pending.lag_ms),
+        clock_ms: Some(pending.taken.clock_ms.saturating_sub(pending.lag_ms)),
         bytes: source.bytes,
         group: source.group.clone(),
         instant: pending.instant,
@@ -37,6 +38,7 @@ pub(super) async fn end_name(job: &Job<'_>, chain: ChainId, last: &CommittedBack
     // Take the time from the leader's clock, like that of the backups between which this one must be ordered.
     let facts = SnapshotFacts {
         unix_ms: job.row.asked_ms.max(last.taken.unix_ms + 1),
+        clock_ms: Some(job.clock_ms().await?),
         is_last_of_name: true,
         ..SnapshotFacts::default()
     };
