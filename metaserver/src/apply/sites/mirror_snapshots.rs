@@ -58,7 +58,15 @@ pub(super) fn take_of_bucket(txn: &mut Txn<'_>, env: &Env, dataset: &DatasetRow)
 pub(super) fn own_row(txn: &Txn<'_>, env: &Env, dataset: &DatasetRow, local: u64) -> Applied<MirrorSnapshotRow> {
     let incarnation = datasets::cluster(txn)?.incarnation;
     let name = SnapshotName { epoch: dataset.epoch, incarnation, number: local, stamp: 0 };
-    Ok(MirrorSnapshotRow { name, local, asked_ms: env.now_ms, taken_ms: env.now_ms, ..MirrorSnapshotRow::default() })
+    let taken_clock_ms = (env.level >= proto::level::BOUNDED_DAMAGE).then_some(env.clock_ms);
+    Ok(MirrorSnapshotRow {
+        name,
+        local,
+        asked_ms: env.now_ms,
+        taken_ms: env.now_ms,
+        taken_clock_ms,
+        ..MirrorSnapshotRow::default()
+    })
 }
 
 pub(super) fn offer(txn: &mut Txn<'_>, env: &Env, body: &Offer) -> Applied {

@@ -41,7 +41,9 @@ pub(super) fn set(txn: &mut Txn<'_>, env: &Env, dataset: &DatasetRow, properties
 /// Keeps what the copy had before a change, if that differs. The caller saves the dataset's row.
 pub(super) fn remember(txn: &Txn<'_>, env: &Env, dataset: &mut DatasetRow, before: Properties) -> Applied {
     if dataset.newest != 0 && before != present(txn, dataset)? {
-        let oldest_ms = env.now_ms.saturating_sub(datasets::site(txn)?.settings.history_ms);
+        // The cluster clock is behind a sound wall clock, and does not jump ahead with it.
+        let now_ms = if env.level >= proto::level::BOUNDED_DAMAGE { env.now_ms.min(env.clock_ms) } else { env.now_ms };
+        let oldest_ms = now_ms.saturating_sub(datasets::site(txn)?.settings.history_ms);
         dataset.former.retain(|former| former.until_ms >= oldest_ms);
         push(&mut dataset.former, FormerProperties { properties: before, until_ms: env.now_ms });
     }

@@ -24,6 +24,9 @@ use crate::apply::context::{Applied, Env, Stop, refuse};
 use crate::apply::txn::Txn;
 use crate::apply::{snapshot_requests, snapshots, volume_rows};
 
+/// The wall clocks of two sound machines differ by less.
+const CLOCKS_DIFFER_MS: u64 = 3_600_000;
+
 pub(super) fn receive(txn: &mut Txn<'_>, env: &Env, body: &Receive) -> Applied<DatasetRow> {
     let mut dataset = next_step(txn, body.at)?;
     let env = &env.in_partition_of(dataset.local);
@@ -66,11 +69,13 @@ pub(super) fn commit(txn: &mut Txn<'_>, env: &Env, body: &Commit) -> Applied {
             }
         };
         let asked_before_ms = mirror_snapshots::at(txn, dataset.id(), dataset.newest)?.map_or(0, |row| row.asked_ms);
+        // The time of a wall clock that was ahead is not passed on: it would hide every lag until that time has come.
+        let was_ahead = env.level >= proto::level::BOUNDED_DAMAGE && asked_before_ms > env.now_ms + CLOCKS_DIFFER_MS;
         let snapshot = MirrorSnapshotRow {
             name: goal.name,
             is_final: goal.is_final,
             instant: goal.instant,
-            asked_ms: goal.asked_ms.max(asked_before_ms),
+            asked_ms: if was_ahead { goal.asked_ms } else { goal.asked_ms.max(asked_before_ms) },
             taken_ms: goal.taken_ms,
             ..taken
         };
@@ -116,7 +121,13 @@ pub(super) fn set_reader_tick(txn: &mut Txn<'_>, env: &Env, dataset: &DatasetRow
 
 pub(super) fn verify(txn: &mut Txn<'_>, env: &Env, body: &Verify) -> Applied<DatasetRow> {
     let mut dataset = datasets::row(txn, body.dataset())?;
-    let before = dataset.verification.clone();
+    let mut before = dataset.verification.clone();
+    let has_clock = env.level >= proto::level::BOUNDED_DAMAGE;
+    if has_clock && body.progress.is_none() && before.asked_ms.max(before.ended_ms) > env.now_ms + CLOCKS_DIFFER_MS {
+        // These times are of a wall clock that was ahead. Every later verification would inherit them.
+        before.asked_ms = 0;
+        before.ended_ms = before.ended_ms.min(env.now_ms.saturating_sub(1));
+    }
     dataset.verification = match &body.progress {
         _ if dataset.role() != Role::Standby => return refuse(Refusal::SiteState, "only a standby verifies"),
         None => {
@@ -129,7 +140,13 @@ pub(super) fn verify(txn: &mut Txn<'_>, env: &Env, body: &Verify) -> Applied<Dat
         {
             return out_of_order();
         }
-        Some(progress) => progress.clone(),
+        Some(progress) => {
+            let has_ended = has_clock && !progress.is_due();
+            Verification {
+                ended_clock_ms: has_ended.then_some(env.clock_ms).or(before.ended_clock_ms),
+                ..progress.clone()
+            }
+        }
     };
     mirror_snapshots::settle(txn, env, &mut dataset)?;
     Ok(dataset)

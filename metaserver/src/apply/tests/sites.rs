@@ -310,3 +310,29 @@ fn a_standby_deletes_a_retired_kms_key_once_its_history_has_passed() {
     assert_eq!(Vec::from_iter(left.into_iter().map(|(key, _)| key)), ["later", "live"].map(keys::kms_key));
     assert_eq!(world.problems(), Vec::<String>::new());
 }
+
+#[test]
+fn times_of_a_wall_clock_that_was_ahead_are_not_passed_on() {
+    use proto::site::change::Verify;
+    use proto::site::rows::Verification;
+    const AHEAD_MS: u64 = 60 * 86_400_000;
+    let mut world = World::with_empty_copy(DatasetKind::Bucket);
+    let name = |number| SnapshotName { epoch: PEERS_EPOCH, incarnation: 0, number, stamp: 0 };
+    let goal = Goal { name: name(1), asked_ms: AHEAD_MS, ..Goal::default() };
+    let increment = Increment { target: name(1), ..Increment::default() };
+    world.receive(ReceiveStep::Begin(BeginIncrement { goal, base: None, increment }));
+    world.end_transfer(Vec::new());
+    world.begin_transfer(2);
+    world.end_transfer(Vec::new());
+    let newest =
+        crate::apply::sites::mirror_snapshots::at(&Txn::new(&world.store), DatasetId(COPY), world.copy().newest);
+    assert_eq!(newest.ok().flatten().map(|row| row.asked_ms), Some(0));
+
+    let verify = |progress| SiteChange::Verify(Verify { dataset: COPY, wants_repair: false, progress });
+    assert_eq!(world.change_site(verify(None)), None);
+    let ended = Verification { ended_ms: AHEAD_MS, ended_count: 1, ..world.copy().verification };
+    assert_eq!(world.change_site(verify(Some(ended))), None);
+    assert_eq!(world.change_site(verify(None)), None);
+    let asked = world.copy().verification;
+    assert!(asked.is_due() && asked.asked_ms == 9 && asked.ended_clock_ms == Some(9), "{asked:?}");
+}

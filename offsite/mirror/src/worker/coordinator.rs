@@ -11,12 +11,12 @@ use proto::level;
 use proto::site::change::{Named, Nothing, Release, SiteChange};
 use proto::site::query::{AskReports, DatasetView, Progress, WorkerReport, WorkerState};
 use proto::site::questions;
-use proto::site::rows::{ACCOUNTS, MirrorSnapshotRow, Role, SiteRow};
+use proto::site::rows::{ACCOUNTS, MirrorSnapshotRow, Moment, Role, SiteRow};
 use types::ids::DatasetId;
 
-use super::history;
 use super::shared::{Queue, Shared};
 use super::tracker::Work;
+use super::{history, periods};
 use crate::error::Result;
 use crate::receiving::role_changes;
 
@@ -169,6 +169,7 @@ impl Coordinator {
         let report = Some(WorkerReport { worker, progress, made_clock_ms, term });
         let reports = context.meta.ask(questions::Reports(AskReports { report, wakes: false })).await?;
         self.answered = Some((context.clock().now(), LeaderTime { term: reports.term, clock_ms: reports.clock_ms }));
+        shared.clock_ms.set(reports.clock_ms);
         if shared.follow_team(&reports.workers) {
             self.listed = None;
         }
@@ -254,9 +255,9 @@ async fn expire(shared: &Shared, id: DatasetId, is_paired: bool, history_ms: u64
     };
     let history: Vec<u64> = dataset.snapshots.iter().filter(has_expired).map(|snapshot| snapshot.local).collect();
     let offered = dataset.snapshots.iter().filter(|snapshot| snapshot.is_offered && row.role() == Role::Primary);
-    let is_older_than = |age_ms: u64| {
-        offered.clone().next_back().is_some_and(|last| context.clock().unix_ms() > last.taken_ms.saturating_add(age_ms))
-    };
+    let now = Moment { unix_ms: context.clock().unix_ms(), clock_ms: dataset.clock_ms };
+    let is_older_than =
+        |age_ms: u64| offered.clone().next_back().is_some_and(|last| periods::age_ms(last, now) > age_ms);
     let is_stuck = is_older_than(UNCONFIRMED_MAX_MS);
     let keeps_old_bytes = dataset.view.unchanged_ms.is_none() || offered.clone().count() > 1;
     // An unpaired site keeps the snapshot for the length of the history, because sites that pair again continue from a

@@ -3,6 +3,7 @@
 
 mod coordinator;
 mod history;
+mod periods;
 mod puller;
 mod shared;
 mod tracker;

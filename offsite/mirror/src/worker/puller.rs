@@ -15,11 +15,13 @@ use proto::site::content::Description;
 use proto::site::link::PeerDataset;
 use proto::site::query::DatasetView;
 use proto::site::rows::{
-    ACCOUNTS, AWAITED_NAMES_MAX, Awaited, AwaitedDataset, Coverage, DatasetKind, DatasetRow, PeerRow, Role, SiteRow,
+    ACCOUNTS, AWAITED_NAMES_MAX, Awaited, AwaitedDataset, Coverage, DatasetKind, DatasetRow, Moment, PeerRow, Role,
+    SiteRow,
 };
 use types::ids::DatasetId;
 use types::volume::{account_of, in_account};
 
+use super::periods;
 use super::shared::{Queue, Shared};
 use super::tracker::Work;
 use crate::error::{Result, SiteError};
@@ -28,7 +30,6 @@ use crate::metadata::Dataset;
 use crate::receiving::{role_changes, unreadable, verification};
 
 const PERIOD: Duration = Duration::from_secs(1);
-const VERIFICATION_PERIOD_MS: u64 = 7 * 24 * 3600 * 1000;
 /// The longest pause between snapshots that a primary's request is honoured for.
 const PAUSE_MAX_MS: u64 = 600_000;
 
@@ -278,7 +279,8 @@ impl Round<'_> {
         let id = row.id();
         let link = Rc::clone(&self.link);
         let is_asked_for = row.verification.is_due();
-        if !is_asked_for && self.asked_ms < row.verification.ended_ms.saturating_add(VERIFICATION_PERIOD_MS) {
+        let now = Moment { unix_ms: self.asked_ms, clock_ms: self.shared.clock_ms.get() };
+        if !is_asked_for && !periods::is_verification_due(&row.verification, now) {
             return;
         }
         self.shared.spawn(vec![id], Work::Verifying, Queue::Verifications, move |shared| async move {

@@ -30,6 +30,8 @@ pub(super) struct Shared {
     pub team: RefCell<Vec<u64>>,
     /// The number of datasets in the longer of the two sites' lists, at the last comparison.
     pub dataset_count: Cell<usize>,
+    /// The cluster clock, as the leader last reported it.
+    pub clock_ms: Cell<u64>,
     /// When the peer last answered.
     pub heard: Cell<Option<Instant>>,
     /// Why it did not answer last time.
@@ -57,6 +59,7 @@ impl Shared {
             site: RefCell::default(),
             team: RefCell::default(),
             dataset_count: Cell::default(),
+            clock_ms: Cell::default(),
             heard: Cell::default(),
             link_problem: RefCell::default(),
             places: PLACES.map(Semaphore::new),
