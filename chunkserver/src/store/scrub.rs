@@ -2,12 +2,15 @@
 //! redundancy to repair it from.
 //!
 //! It uses the ordinary verified read, which records any damage. Reads are spread evenly over the cycle, and the scrub
-//! resumes at its saved position after a restart. Each step is admitted as routine background work.
+//! resumes at its saved position after a restart, where it first catches up. Each step is admitted as routine background work.
+//!
+//! A round's age follows the steady clock. The wall clock only carries it over a restart.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::time::Duration;
 
-use futures_util::future::try_join_all;
+use futures_util::future::{Either, select, try_join_all};
 use platform::clock::Instant;
 use platform::worker::{Next, StepResult, Worker};
 use proto::background::{Admit, PIECE_BYTES, Rank};
@@ -24,7 +27,12 @@ const STEP_MIN: u64 = 256 << 10;
 const STEPS_PER_SECOND: u64 = 4;
 /// The most bytes a second, however short the cycle is.
 const RATE_MAX: u64 = 64 << 20;
-/// How often the position is saved in a checkpoint.
+/// A scrub that is behind after a restart reads twice as fast, and at least this fast. It must finish a shard before the next restart.
+const CATCH_UP_RATE_MIN: u64 = 8 << 20;
+/// A round is overdue after so many periods and `GRACE`. No store says so in the first `GRACE` after its start.
+const PERIODS_MAX: u32 = 2;
+const GRACE: Duration = Duration::from_secs(90);
+/// How often the position is saved in a checkpoint. It is saved sooner after a start, in case the next one is near.
 const SAVE_INTERVAL: Duration = Duration::from_secs(600);
 /// Rate and progress are recomputed at least this often, and this many times per cycle.
 const RATE_INTERVAL_MAX: Duration = Duration::from_secs(60);
@@ -41,24 +49,100 @@ impl Store {
     /// shard, includes what is written meanwhile, and ends when the cycle has passed.
     pub fn start_scrub(&self, cycle: Duration) {
         let clock = self.0.platform.clock();
-        if self.0.scrubbed.get().1 == 0 {
-            self.0.scrubbed.set((PlacementId(0), clock.unix_ms()));
-        }
         let now = clock.now();
-        let store = self.clone();
-        let open = BTreeMap::new();
-        let counted = Some(PlacementId(0));
-        let scrub =
-            Scrub { store, cycle, rate_updated: now, position_saved: now, open, counted, measured: PlacementId(0) };
+        let (_, began_ms) = self.0.scrubbed.get();
+        let round = Round {
+            watched_since: now,
+            inherited: (began_ms != 0).then(|| InheritedRound { began_ms, age: age_at(began_ms, clock.unix_ms()) }),
+            follows_another: began_ms % 2 == 1,
+        };
+        let scrub = Scrub {
+            store: self.clone(),
+            cycle,
+            started: now,
+            round,
+            last_due: self.last_placement(),
+            rate_updated: now,
+            position_saved: now,
+            open: BTreeMap::new(),
+            counted: Some(PlacementId(0)),
+            measured: PlacementId(0),
+        };
         scrub.update_rate(0);
+        round.publish(self, now);
         self.0.platform.spawn_worker(scrub);
     }
+
+    /// The highest placement of a shard, by bisection.
+    fn last_placement(&self) -> PlacementId {
+        let state = self.0.state.borrow();
+        let mut range = 0..u64::MAX;
+        while !range.is_empty() {
+            let middle = range.start + (range.end - range.start) / 2;
+            let next = state.shards.after(PlacementId(middle)).next();
+            range = next.map_or(range.start..middle, |shard| shard.key.placement.0..range.end);
+        }
+        PlacementId(range.start)
+    }
+}
+
+/// The time of the present round.
+#[derive(Clone, Copy)]
+struct Round {
+    /// When it began, or else when this process began.
+    watched_since: Instant,
+    inherited: Option<InheritedRound>,
+    /// It began when another one ended. The lowest bit of the saved beginning says so.
+    follows_another: bool,
+}
+
+/// What the wall clock has said at the start of a round that an earlier process began.
+#[derive(Clone, Copy)]
+struct InheritedRound {
+    began_ms: u64,
+    age: Duration,
+}
+
+impl Round {
+    /// Its age at the start of this process. The lower reading counts, because the wall clock may have been ahead then or be so now.
+    fn inherited_age(self, store: &Store) -> Duration {
+        let clock = store.0.platform.clock();
+        let watched = clock.now().saturating_since(self.watched_since);
+        let by_wall_clock = |round: InheritedRound| age_at(round.began_ms, clock.unix_ms()).saturating_sub(watched);
+        self.inherited.map_or(Duration::ZERO, |round| round.age.min(by_wall_clock(round)))
+    }
+
+    fn age(self, store: &Store) -> Duration {
+        self.inherited_age(store) + store.0.platform.clock().now().saturating_since(self.watched_since)
+    }
+
+    /// Tells checkpoints and the leader how old it is. `started` is the start of the scrub in this process.
+    fn publish(self, store: &Store, started: Instant) {
+        let clock = store.0.platform.clock();
+        let age = self.age(store);
+        let age_ms = age.as_millis() as u64;
+        let began_ms = clock.unix_ms().saturating_sub(age_ms).max(2) & !1 | u64::from(self.follows_another);
+        store.0.scrubbed.update(|(position, _)| (position, began_ms));
+        store.0.scrub.update(|state| {
+            let allowed = Duration::from_millis(state.period_ms).saturating_mul(PERIODS_MAX).saturating_add(GRACE);
+            let is_overdue = age > allowed && clock.now() > started + GRACE;
+            ScrubState { ended_ago_ms: self.follows_another.then_some(age_ms), is_overdue, ..state }
+        });
+    }
+}
+
+fn age_at(began_ms: u64, now_ms: u64) -> Duration {
+    Duration::from_millis(now_ms.saturating_sub(began_ms))
 }
 
 /// Reads one shard per step. Its position and progress are kept in the store, for checkpoints and inventory pages.
 struct Scrub {
     store: Store,
     cycle: Duration,
+    started: Instant,
+    round: Round,
+    /// Once the cycle has passed, the round ends at this shard. Otherwise steady writes would keep it from ending.
+    last_due: PlacementId,
     rate_updated: Instant,
     position_saved: Instant,
     /// Shards that were still open when they were scrubbed, and how many of their bytes were read.
@@ -88,45 +172,70 @@ impl Worker for Scrub {
             self.counted = self.count_read_before(after);
             return Ok(Next::Now);
         }
-        self.save_position_if_due().await;
+        let Scrub { round, started, .. } = *self;
+        let store = self.store.clone();
+        // Beside the reads, so that a round is seen to be overdue when they get no turn.
+        let keep_publishing = async {
+            loop {
+                round.publish(&store, started);
+                store.0.platform.clock().sleep(IDLE).await;
+            }
+        };
+        match select(pin!(keep_publishing), pin!(self.read_next())).await {
+            Either::Left(((), _)) => unreachable!("it never ends"),
+            Either::Right((next, _)) => Ok(next),
+        }
+    }
+}
+
+impl Scrub {
+    async fn read_next(&mut self) -> Next {
+        self.save_position_if_due();
         self.update_rate_if_due();
-        let (after, began_ms) = self.store.0.scrubbed.get();
-        let now_ms = self.store.0.platform.clock().unix_ms();
-        let cycle_ms = u64::try_from(self.cycle.as_millis()).unwrap_or(u64::MAX).max(1);
-        match self.shard_after(after) {
-            // A clock that was set back also starts a new round.
-            None if now_ms.checked_sub(began_ms).is_none_or(|age_ms| age_ms >= cycle_ms) => self.start_round(now_ms),
+        let next = self.shard_after(self.store.0.scrubbed.get().0);
+        let is_due = next.as_ref().is_some_and(|shard| shard.key.placement <= self.last_due);
+        match next {
+            _ if !is_due && self.round.age(&self.store) >= self.cycle => self.start_round(),
             None => {
                 self.scrub_grown().await;
-                return Ok(Next::After(IDLE.min(self.cycle)));
+                return Next::After(IDLE.min(self.cycle));
             }
             Some(ShardView { key: target, state: ShardState { len, sealed, .. } }) => {
                 if !sealed {
                     self.open.insert(target.placement, len);
                 }
                 self.scrub_shard(target, 0, len).await;
-                self.store.0.scrubbed.set((target.placement, began_ms));
+                self.store.0.scrubbed.update(|(_, began_ms)| (target.placement, began_ms));
             }
         }
-        Ok(Next::Now)
+        Next::Now
     }
-}
 
-impl Scrub {
-    fn start_round(&mut self, now_ms: u64) {
+    fn start_round(&mut self) {
+        self.round =
+            Round { watched_since: self.store.0.platform.clock().now(), inherited: None, follows_another: true };
+        self.last_due = self.store.last_placement();
         self.store.0.scrub.update(|state| ScrubState { rounds: state.rounds + 1, ..state });
-        self.store.0.scrubbed.set((PlacementId(0), now_ms));
+        self.store.0.scrubbed.update(|(_, began_ms)| (PlacementId(0), began_ms));
+        self.round.publish(&self.store, self.started);
         self.update_rate(0);
         self.open.clear();
     }
 
-    async fn save_position_if_due(&mut self) {
+    fn save_position_if_due(&mut self) {
         let now = self.store.0.platform.clock().now();
-        if now.saturating_since(self.position_saved) > SAVE_INTERVAL {
+        let interval =
+            self.position_saved.saturating_since(self.started).max(self.interval()).clamp(IDLE, SAVE_INTERVAL);
+        if now.saturating_since(self.position_saved) > interval {
             self.position_saved = now;
-            if let Err(error) = self.store.checkpoint().await {
-                tracing::warn!(store = %self.store.id(), %error, "checkpoint failed");
-            }
+            let store = self.store.clone();
+            // Beside the reads, which have no time to spare on a slow disk.
+            let save = async move {
+                if let Err(error) = store.checkpoint().await {
+                    tracing::warn!(store = %store.id(), %error, "checkpoint failed");
+                }
+            };
+            self.store.0.platform.tasks().spawn(save).detach();
         }
     }
 
@@ -160,15 +269,23 @@ impl Scrub {
     /// Recomputes rate and progress from the bytes stored now.
     fn update_rate(&self, done_bytes: u64) {
         let total_bytes = self.store.0.state.borrow().shards.durable_bytes();
-        let rounds = self.store.0.scrub.get().rounds;
         let rate_bytes = rate(total_bytes, self.cycle);
-        self.store.0.scrub.set(ScrubState {
+        let period = self.cycle.max(Duration::from_secs(total_bytes / RATE_MAX));
+        self.store.0.scrub.update(|state| ScrubState {
             cycle_s: self.cycle.as_secs(),
+            period_ms: u64::try_from(period.as_millis()).unwrap_or(u64::MAX).max(1),
             done_bytes,
             total_bytes,
             rate_bytes,
-            rounds,
+            ..state
         });
+    }
+
+    /// The rate of the round, or a higher one until what was due at the start of this process has been read.
+    fn present_rate(&self) -> u64 {
+        let ScrubState { done_bytes, rate_bytes, .. } = self.store.0.scrub.get();
+        let is_behind = done_bytes < bytes_in(self.round.inherited_age(&self.store), rate_bytes);
+        if is_behind { (2 * rate_bytes).clamp(CATCH_UP_RATE_MIN, RATE_MAX) } else { rate_bytes }
     }
 
     /// Counts some shards between `after` and the saved position as read. Returns the last, or `None` if none was left.
@@ -191,7 +308,7 @@ impl Scrub {
     async fn scrub_shard(&mut self, target: ShardKey, from: u64, len: u64) {
         let mut at = from;
         while at < len && !self.store.is_failed() {
-            let step = step_bytes(self.store.0.scrub.get().rate_bytes).min(len - at);
+            let step = step_bytes(self.present_rate()).min(len - at);
             let began = self.store.0.platform.clock().now();
             match self.read_piece(target, at, step).await {
                 Ok(()) => {}
@@ -250,9 +367,9 @@ impl Scrub {
     /// Waits for as long as `bytes` take at the target rate, less the time of `reading` them. The rate may rise
     /// meanwhile: a store that was empty a moment ago must not be read at an empty store's speed.
     async fn throttle(&mut self, bytes: u64, reading: Duration) {
-        let mut owed = bytes.saturating_sub(bytes_in(reading, self.store.0.scrub.get().rate_bytes));
+        let mut owed = bytes.saturating_sub(bytes_in(reading, self.present_rate()));
         while owed > 0 && !self.store.is_failed() {
-            let rate = self.store.0.scrub.get().rate_bytes.max(1);
+            let rate = self.present_rate().max(1);
             let throttle = Duration::from_nanos(owed.saturating_mul(1_000_000_000) / rate);
             let slice = self.interval().min(SLEEP_MAX);
             if throttle <= slice {
@@ -262,6 +379,7 @@ impl Scrub {
             self.store.0.platform.clock().sleep(slice).await;
             owed = owed.saturating_sub(bytes_in(slice, rate).max(1));
             self.update_rate_if_due();
+            self.save_position_if_due();
             self.measure_speed().await;
         }
     }
@@ -418,5 +536,62 @@ mod tests {
         assert_eq!(rate(0, HOUR), 4096);
         let of_full_disk = rate(16_000_000_000_000, HOUR * 24 * 14);
         assert_eq!(of_full_disk / super::step_bytes(of_full_disk), 3, "seeks a second");
+    }
+
+    #[test]
+    fn round_ends_although_no_process_lives_for_as_long_as_a_shard_takes() {
+        simulated(|sim| async move {
+            let platform = sim.node();
+            let store = open(&platform).await;
+            for placement in 1..=4 {
+                append(&platform, &store, placement, 1, 0, &pattern(placement, 700_000)).await.expect("append");
+            }
+            store.checkpoint().await.expect("checkpoint");
+            sim.rot((3 << 20) + 4096 + 600_000);
+            let mut has_found_rot = false;
+            let mut ended_ago_ms = None;
+            for _ in 0..16 {
+                sim.crash();
+                let platform = sim.node();
+                let store = open(&platform).await;
+                store.start_scrub(Duration::from_secs(600));
+                platform.clock().sleep(Duration::from_secs(45)).await;
+                has_found_rot |= !store.inventory(NOTHING).damaged.is_empty();
+                ended_ago_ms = store.scrub_state().ended_ago_ms;
+                assert!(!store.scrub_state().is_overdue);
+            }
+            assert!(has_found_rot && ended_ago_ms.is_some_and(|ago_ms| ago_ms < 150_000), "{ended_ago_ms:?}");
+        });
+    }
+
+    #[test]
+    fn round_ends_although_shards_are_written_faster_than_they_are_read() {
+        simulated(|sim| async move {
+            let platform = sim.node();
+            let store = open(&platform).await;
+            store.start_scrub(Duration::from_secs(20));
+            for placement in 1..=30 {
+                append(&platform, &store, placement, 1, 0, &pattern(placement, 10_000 * placement as usize))
+                    .await
+                    .expect("append");
+                platform.clock().sleep(Duration::from_secs(1)).await;
+            }
+            assert_eq!(store.scrub_state().rounds, 1);
+        });
+    }
+
+    #[test]
+    fn round_that_gets_no_further_is_overdue() {
+        simulated(|sim| async move {
+            let platform = sim.node();
+            let store = open(&platform).await;
+            append(&platform, &store, 1, 1, 0, &pattern(1, 700_000)).await.expect("append");
+            store.start_scrub(Duration::from_secs(20));
+            platform.clock().sleep(Duration::from_secs(200)).await;
+            assert!(!store.scrub_state().is_overdue && store.scrub_state().ended_ago_ms <= Some(21_000));
+            sim.fault(platform::fault::DiskFault::ReadsHang);
+            platform.clock().sleep(Duration::from_secs(200)).await;
+            assert!(store.scrub_state().is_overdue, "{:?}", store.scrub_state());
+        });
     }
 }
