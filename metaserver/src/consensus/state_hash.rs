@@ -2,20 +2,27 @@
 //! compares the results. This finds corruption that no checksum sees, and bugs that make replicas diverge. An outvoted
 //! replica drops its state and is rebuilt from its peers.
 //!
-//! A hash is due whenever the time that leaders write into commands passes a multiple of `ReplicaConfig::hash_every`: a
-//! new *round*. That of a large state takes many rounds, and only one runs at a time. If each replica merely skipped
+//! A hash is due whenever the cluster clock in the commands passes a multiple of `ReplicaConfig::hash_every`: a new *round*.
+//! Below feature level 38 it is their wall clock, as in older programs. The hash of a large state takes many rounds, and only one runs at a time. If each replica merely skipped
 //! the rounds in which it is busy, a slow and a fast one might never hash the same entry. So a round whose number is
 //! divisible by a higher power of two displaces the running hash, and all replicas finish the roundest ones.
 
 use std::pin::pin;
 
 use futures_util::future::{Either, select};
+use proto::operations::Command;
+use proto::rows::{ClockRow, ClusterRow};
+use proto::{keys, level};
 use tokio::sync::oneshot;
 
 use super::replica::{Core, Hashed, Hashing, Replica};
+use crate::apply::txn::Txn;
 use crate::store::StoreFault;
 use crate::store::paced_hash::paced_hash;
 use crate::store::view::FrozenView;
+
+/// Set in the rounds of the cluster clock, to tell them from those of the wall clock.
+const OF_CLUSTER_CLOCK: u64 = 1 << 63;
 
 impl Replica {
     /// Hashes the whole state except the replica's local rows. Replicas at the same applied index get the same hash.
@@ -29,13 +36,33 @@ impl Replica {
         self.0.hashed.borrow().clone()
     }
 
-    /// Whether the state is hashed after a command with this timestamp.
-    pub(super) fn is_hash_due(&self, core: &mut Core, now_ms: u64) -> bool {
-        let round = now_ms / (self.0.config.hash_every.as_millis() as u64).max(1);
-        // Just after its start, a replica cannot know whether a command is the first of its interval.
-        let is_due = core.hash_round > 0 && round > core.hash_round;
-        core.hash_round = core.hash_round.max(round);
-        is_due
+    /// How often the replicas hash their states.
+    pub fn hash_period(&self) -> std::time::Duration {
+        self.0.config.hash_every
+    }
+
+    /// Whether the state is hashed after this command, which is not applied yet.
+    pub(super) fn is_hash_due(&self, core: &mut Core, txn: &Txn<'_>, command: &Command) -> Result<bool, StoreFault> {
+        let period_ms = (self.0.config.hash_every.as_millis() as u64).max(1);
+        let round_at = |clock_ms: u64| (clock_ms / period_ms) | OF_CLUSTER_CLOCK;
+        let mut round = command.now_ms / period_ms;
+        if core.hash_round == round_at(command.clock_ms) || core.hash_round == round {
+            return Ok(false);
+        }
+        let mut last = core.hash_round;
+        if txn.get::<ClusterRow>(&keys::cluster())?.is_some_and(|row| row.feature_level >= level::BOUNDED_DAMAGE) {
+            if command.clock_ms == 0 {
+                return Ok(false);
+            }
+            round = round_at(command.clock_ms);
+            if last & OF_CLUSTER_CLOCK == 0 {
+                // The state knows the round in which this replica has stopped, so restarts skip none.
+                last = txn.get::<ClockRow>(&keys::clock())?.map_or(round, |row| round_at(row.clock_ms));
+            }
+        }
+        let is_due = last > 0 && begins_round(last, round);
+        core.hash_round = if is_due || last == 0 { round } else { last };
+        Ok(is_due)
     }
 
     /// Hashes the current state in the background, unless the running hash has precedence.
@@ -84,6 +111,11 @@ impl Replica {
         // The segment prewriter ends once the writer is dropped.
         is_closed && self.0.ahead.strong_count() == 0
     }
+}
+
+/// A clock that was set back begins a round too. A step into the round before is only the disorder of concurrent commands.
+fn begins_round(last: u64, round: u64) -> bool {
+    round > last || round + 1 < last
 }
 
 fn displaces(round: u64, running: u64) -> bool {

@@ -14,6 +14,7 @@ use proto::keys;
 use proto::leader_time::LeaderTime;
 use proto::operations::{Body, Command};
 use proto::outcome::Outcome;
+use proto::periodic_check::{CheckRecord, ChecksRow, WallClockRecord};
 use proto::plans::{MetaState, MetaStateRequest};
 use proto::query::DiskEntry;
 use proto::rows::{BucketRow, ChunkRow, ClockRow, ClusterRow, DiskRow, DiskState};
@@ -23,9 +24,10 @@ use proto::tree::lease::{Leases, Units};
 use rpc::peers::{Peers, split_address};
 use types::ids::{BucketId, ChunkId, Partition, StoreId};
 
-use super::cluster_clock::ClusterClock;
+use super::cluster_clock::{ClusterClock, follow_wall_clock};
 use super::error::MetaServerError;
 use super::lock_queues::LockQueues;
+use super::periodic_checks::{Check, LeaderMoment, PeriodicChecks};
 use super::placement::absence::Patience;
 use super::placement::disk_table::DiskTable;
 use super::placement::liveness::{Liveness, Presence};
@@ -91,11 +93,14 @@ pub(crate) struct Context {
     pub trees_with_saved_changes: RefCell<Vec<String>>,
     pub lock_queues: LockQueues,
     pub space: SpaceState,
+    pub checks: PeriodicChecks,
     /// Each walk over chunks that goes first holds a clone; see `Refreshed::GOES_FIRST`.
     pub first_walks: Rc<()>,
     /// The decoded disk rows, and the value of `Replica::disk_changes` when they were read.
     disk_table: RefCell<Option<(u64, DiskTable)>>,
     cluster_clock: RefCell<Option<ClusterClock>>,
+    /// What is believed of the wall clock, and the term in which it was last read.
+    wall_clock: Cell<Option<(u64, WallClockRecord)>>,
     verdicts: RefCell<Verdicts>,
 }
 
@@ -115,6 +120,7 @@ impl Context {
             lock_queues: LockQueues::new(platform.clone(), replica.clone()),
             trees_with_saved_changes: RefCell::default(),
             space: SpaceState::default(),
+            checks: PeriodicChecks::default(),
             first_walks: Rc::default(),
             platform,
             peers,
@@ -126,6 +132,7 @@ impl Context {
             is_state_large: Cell::new(false),
             disk_table,
             cluster_clock: RefCell::default(),
+            wall_clock: Cell::default(),
             verdicts: RefCell::default(),
         }
     }
@@ -157,7 +164,13 @@ impl Context {
     /// Stamps a command with the current time. The command must enter the log in the same Raft term.
     async fn stamp(&self, command: &mut Command) -> Result<(), MetaServerError> {
         command.clock_ms = self.cluster_clock_ms().await?;
-        command.now_ms = self.platform.clock().unix_ms();
+        command.now_ms = match command.body {
+            // Their time decides that an hour of the ledger has ended, or that old rows are forgotten.
+            Some(Body::CloseHour(_) | Body::DropHour(_) | Body::RevokeSession(_)) => {
+                Box::pin(self.cautious_unix_ms()).await?
+            }
+            _ => self.platform.clock().unix_ms(),
+        };
         Ok(())
     }
 
@@ -281,6 +294,45 @@ impl Context {
         let mut clock = self.cluster_clock.borrow_mut();
         let clock = clock.as_mut().filter(|clock| clock.term == self.replica.term())?;
         Some(clock.read_ms(self.platform.clock().now()))
+    }
+
+    /// Reads the wall clock, and returns what is believed of it; `None` while there is no cluster clock to hold it against.
+    pub(crate) async fn wall_clock(&self) -> Result<Option<WallClockRecord>, MetaServerError> {
+        let clock_ms = self.cluster_clock_ms().await?;
+        if clock_ms == 0 {
+            return Ok(None);
+        }
+        let term = self.replica.term();
+        let believed = match self.wall_clock.get().filter(|(read_in, _)| *read_in == term) {
+            Some((_, believed)) => Some(believed),
+            None => self.row::<ChecksRow>(&keys::checks())?.and_then(|row| row.wall_clock),
+        };
+        let believed = follow_wall_clock(believed, self.platform.clock().unix_ms(), clock_ms);
+        self.wall_clock.set(Some((term, believed)));
+        Ok(Some(believed))
+    }
+
+    /// Whether the wall clock has just jumped, and may jump back.
+    pub(crate) async fn doubts_wall_clock(&self) -> Result<bool, MetaServerError> {
+        Ok(self.wall_clock().await?.is_some_and(|believed| believed.doubted_clock_ms.is_some()))
+    }
+
+    /// The wall clock, without a jump ahead that is still in doubt.
+    pub(crate) async fn cautious_unix_ms(&self) -> Result<u64, MetaServerError> {
+        let believed = self.wall_clock().await?.filter(|believed| believed.doubted_clock_ms.is_some());
+        let unix_ms = self.platform.clock().unix_ms();
+        let Some((believed, clock_ms)) = believed.zip(self.running_clock_ms()) else { return Ok(unix_ms) };
+        Ok(unix_ms.min(clock_ms.saturating_add_signed(believed.ahead_ms)))
+    }
+
+    /// How far each of [`Check::ALL`] is, and the reading of the cluster clock that goes with that.
+    pub(crate) fn check_records(&self) -> Result<(Vec<CheckRecord>, u64), StoreFault> {
+        let now = self.platform.clock().now();
+        // Below the level of the cluster clock nothing is stored, so any clock will do.
+        let clock_ms = self.running_clock_ms().or(self.stored_clock_ms()?).unwrap_or(now.0 / 1_000_000);
+        let at = LeaderMoment { now, clock_ms, leading_since: self.liveness_of_term().leading_since().unwrap_or(now) };
+        let stored = self.row::<ChecksRow>(&keys::checks())?.unwrap_or_default().checks;
+        Ok((Check::ALL.map(|check| self.checks.record(check, &stored, at)).into(), clock_ms))
     }
 
     pub(crate) async fn leader_time(&self) -> Result<LeaderTime, MetaServerError> {
@@ -528,6 +580,7 @@ impl Context {
             term: replica.term(),
             applied: replica.applied(),
             hashed_at,
+            recent_hashes: self.checks.recent_hashes.borrow().clone(),
             state_hash: hashed.unwrap_or(0),
             name: self.name.clone(),
             is_recovering: replica.is_recovering(),

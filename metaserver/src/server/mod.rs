@@ -22,6 +22,7 @@ pub mod keyring;
 mod lock_queues;
 mod maintenance;
 mod parts;
+mod periodic_checks;
 pub mod placement;
 mod requests;
 pub mod scale;

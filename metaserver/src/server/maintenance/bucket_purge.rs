@@ -50,7 +50,7 @@ impl Periodic for BucketPurge {
 /// The first bucket that is marked for purging or whose retention has ended.
 async fn first_due(context: &Context) -> Result<Option<TrashRow>, MetaServerError> {
     let clock_ms = context.cluster_clock_ms().await?;
-    let now_ms = context.platform.clock().unix_ms();
+    let now_ms = context.cautious_unix_ms().await?;
     let is_due = move |row: &TrashRow| Ok(row.is_due(now_ms, clock_ms));
     Ok(context.read_tables(move |txn| txn.find(&[proto::keys::table::TRASH], 1, is_due)).await?.pop())
 }

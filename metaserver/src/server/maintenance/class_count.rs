@@ -17,6 +17,7 @@ use crate::apply::account_storage;
 use crate::apply::txn::{Row, Txn};
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
+use crate::server::periodic_checks::{CLASS_COUNT_PERIOD, Check};
 use crate::server::times::ServerTimes;
 use crate::store::StoreFault;
 
@@ -35,12 +36,12 @@ pub(super) struct ClassCount {
 }
 
 impl Periodic for ClassCount {
-    const NAME: &str = "class-count";
+    const NAME: &str = Check::ClassCount.name();
     /// A new leader must know the classes from its first minute.
     const RUNS_ON: RunsOn = RunsOn::EveryReplica;
 
     fn period(_: &ServerTimes) -> Duration {
-        Duration::from_secs(20)
+        CLASS_COUNT_PERIOD
     }
 
     fn state(&self) -> String {
@@ -64,7 +65,10 @@ impl Periodic for ClassCount {
                 self.counted.borrow_mut().insert(entry.bucket.id(), bytes);
             }
             self.next_pass = clock.now() + clock.now().saturating_since(began) * REST_FACTOR;
+            context.checks.note_end(Check::ClassCount, clock.now());
         }
+        // It is not late while it rests, or has nothing to count.
+        context.checks.note_advance(Check::ClassCount, 0, clock.now());
         Ok(())
     }
 }
@@ -80,6 +84,7 @@ async fn count(context: &Context, bucket: BucketId) -> Result<ClassBytes, StoreF
                 add_page(&Txn::new(state), &prefix, &from, bytes)
             });
             (bytes, next) = read.await?;
+            context.checks.note_advance(Check::ClassCount, 0, began);
             yield_to_clients(context, began).await;
         }
     }

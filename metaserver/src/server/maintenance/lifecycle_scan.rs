@@ -67,7 +67,7 @@ impl LifecycleScan {
     async fn page(&mut self, context: &Context, bucket: BucketId, clock_ms: u64) -> Result<bool, MetaServerError> {
         let began = context.platform.clock().now();
         let day_ms = day_ms(context);
-        let time = ScanTime { now_ms: context.platform.clock().unix_ms(), clock_ms, day_ms };
+        let time = ScanTime { now_ms: context.cautious_unix_ms().await?, clock_ms, day_ms };
         let step = context.read_tables(move |txn| ScanStep::read(txn, bucket, time)).await?;
         let Some(ScanStep { row, rules, mut scan, page }) = step else { return Ok(false) };
         let files = first_file_position(bucket);
@@ -158,7 +158,7 @@ async fn due_files(
         return Ok(DueBlobs::default());
     }
     // A file has only a time of the wall clock, which its users may set. A move destroys nothing, so that is good enough.
-    let time = LifecycleTime { clock_ms: context.platform.clock().unix_ms(), ..rules.time };
+    let time = LifecycleTime { clock_ms: context.cautious_unix_ms().await?, ..rules.time };
     let read = move |state: &dyn FrozenState| {
         Ok(trees::inspect(state, bucket, 0, |tree| tree::transitions::page(tree, &lifecycle, &time, &from)))
     };

@@ -21,6 +21,7 @@ use super::periodic::{Periodic, RunsOn};
 use crate::server::allocator::Allocator;
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
+use crate::server::periodic_checks::Check;
 use crate::server::placement::planner::Pool;
 use crate::server::scan::walk::{ChunkSet, Priority, Visitor, Walk};
 use crate::server::seal::{RETRY_PAUSE_MAX, Sealer};
@@ -40,7 +41,7 @@ pub(super) struct OrphanedChunks {
 }
 
 impl Periodic for OrphanedChunks {
-    const NAME: &str = "orphaned-chunks";
+    const NAME: &str = Check::OrphanedChunks.name();
     const RUNS_ON: RunsOn = RunsOn::ConfirmedLeader;
 
     fn state(&self) -> String {
@@ -49,6 +50,7 @@ impl Periodic for OrphanedChunks {
 
     async fn round(&mut self, context: &Context) -> Result<(), MetaServerError> {
         let due = self.find(context).await?;
+        context.checks.note_end(Check::OrphanedChunks, context.platform.clock().now());
         let begin = self.queue.borrow_mut().next(&due, context.platform.clock().now());
         for chunk in begin {
             let sealer = Rc::clone(&self.sealer);

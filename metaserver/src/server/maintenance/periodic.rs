@@ -12,6 +12,10 @@ use crate::server::times::ServerTimes;
 
 /// The most chunks that one command of a worker changes. Apply reads each from the disk, and all requests wait meanwhile.
 pub(super) const CHUNKS_PER_COMMAND: usize = 128;
+/// A worker with a longer period looks this often whether its round is due.
+const TICK: Duration = Duration::from_secs(1);
+/// A round that has failed is repeated after this long, or after its period if that is shorter.
+const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum RunsOn {
@@ -28,6 +32,8 @@ pub(super) trait Periodic: 'static {
     /// See [`Worker::name`].
     const NAME: &str;
     const RUNS_ON: RunsOn;
+    /// The wall clock decides what is due, so no round begins while that is in doubt.
+    const FOLLOWS_CALENDAR: bool = false;
 
     fn period(_times: &ServerTimes) -> Duration {
         Duration::from_secs(1)
@@ -40,9 +46,9 @@ pub(super) trait Periodic: 'static {
     async fn round(&mut self, context: &Context) -> Result<(), MetaServerError>;
 }
 
-/// Runs the first round after one period, and the last one before the replica stops.
+/// Runs rounds until the replica stops. The first one of a start or a term does not wait for a long period, which neither may outlast.
 pub(super) fn spawn(context: &Rc<Context>, work: impl Periodic) {
-    context.platform.spawn_worker(Runner { context: Rc::clone(context), work, started: None });
+    context.platform.spawn_worker(Runner { context: Rc::clone(context), work, started: None, rest: None });
 }
 
 /// Pauses after a page of work for twice the time it took, which leaves most of the leader's time to clients.
@@ -55,6 +61,14 @@ struct Runner<P> {
     context: Rc<Context>,
     work: P,
     started: Option<Instant>,
+    rest: Option<Rest>,
+}
+
+/// No round is due until then, unless the term changes.
+#[derive(Clone, Copy)]
+struct Rest {
+    until: Instant,
+    term: u64,
 }
 
 impl<P: Periodic> Runner<P> {
@@ -62,11 +76,19 @@ impl<P: Periodic> Runner<P> {
         P::RUNS_ON == RunsOn::EveryReplica || self.context.replica.is_leader()
     }
 
-    async fn round(&mut self) -> Result<(), MetaServerError> {
-        if P::RUNS_ON == RunsOn::ConfirmedLeader && !confirm_leader(&self.context).await? {
+    async fn round_if_due(&mut self, period: Duration) -> Result<(), MetaServerError> {
+        let context = &*self.context;
+        let now = context.platform.clock().now();
+        let term = if P::RUNS_ON == RunsOn::EveryReplica { 0 } else { context.replica.term() };
+        if self.rest.is_some_and(|rest| rest.term == term && now < rest.until)
+            || P::RUNS_ON == RunsOn::ConfirmedLeader && !confirm_leader(context).await?
+            || P::FOLLOWS_CALENDAR && context.doubts_wall_clock().await?
+        {
             return Ok(());
         }
-        self.work.round(&self.context).await
+        self.work.round(context).await?;
+        self.rest = (period > TICK).then(|| Rest { until: now + period - TICK / 2, term });
+        Ok(())
     }
 }
 
@@ -84,10 +106,11 @@ impl<P: Periodic> Worker for Runner<P> {
         if self.context.replica.stopped().is_some() {
             return Ok(Next::Done);
         }
-        let round = if self.started.is_some() && self.is_active() { self.round().await } else { Ok(()) };
+        let period = P::period(&self.context.times);
+        let round = if self.started.is_some() && self.is_active() { self.round_if_due(period).await } else { Ok(()) };
         // Rounds start at multiples of the period, so that workers wake together and share a read barrier.
         let now = self.context.platform.clock().now();
-        let period = P::period(&self.context.times);
+        let period = period.min(if round.is_ok() { TICK } else { RETRY_PAUSE });
         let elapsed = now.saturating_since(*self.started.get_or_insert(now));
         let into_period = elapsed.as_nanos().checked_rem(period.as_nanos()).unwrap_or(0);
         let pause = period - Duration::from_nanos(into_period as u64);

@@ -42,6 +42,7 @@ impl StorageMeter {
 impl Periodic for StorageMeter {
     const NAME: &str = "storage-meter";
     const RUNS_ON: RunsOn = RunsOn::ConfirmedLeader;
+    const FOLLOWS_CALENDAR: bool = true;
 
     fn period(_: &ServerTimes) -> Duration {
         Duration::from_secs(5)

@@ -62,10 +62,14 @@ impl Periodic for TreeMaintenance {
     async fn round(&mut self, context: &Context) -> Result<(), MetaServerError> {
         context.tree_leases.forget_expired();
         context.lock_queues.forget_expired();
+        // Each page also follows the schedule of snapshots, and forgets absent mounts by their age.
+        if context.doubts_wall_clock().await? {
+            return Ok(());
+        }
         self.choose_trees(context).await?;
         let mut busy = Vec::from_iter(self.unfinished.iter().copied());
         let end = context.platform.clock().now() + ROUND;
-        while !busy.is_empty() && context.platform.clock().now() < end {
+        while !busy.is_empty() && context.platform.clock().now() < end && !context.doubts_wall_clock().await? {
             for some in std::mem::take(&mut busy).chunks(PAGE_TREES) {
                 for bucket in self.with_work(context, some).await? {
                     if self.page(context, bucket).await? {

@@ -33,7 +33,8 @@ pub(super) struct UploadExpiry {
 
 impl Periodic for UploadExpiry {
     const NAME: &str = "upload-expiry";
-    const RUNS_ON: RunsOn = RunsOn::Leader;
+    const RUNS_ON: RunsOn = RunsOn::ConfirmedLeader;
+    const FOLLOWS_CALENDAR: bool = true;
 
     fn period(times: &ServerTimes) -> Duration {
         times.upload_life / ROUNDS
@@ -44,12 +45,12 @@ impl Periodic for UploadExpiry {
     }
 
     async fn round(&mut self, context: &Context) -> Result<(), MetaServerError> {
-        context.replica.read_barrier().await?;
         let cluster = context.cluster()?;
         let life_ms = u64::try_from(context.times.upload_life.as_millis()).unwrap_or(u64::MAX);
-        let before_ms = context.platform.clock().unix_ms().saturating_sub(life_ms);
+        let now_ms = context.platform.clock().unix_ms();
+        let before_ms = now_ms.saturating_sub(life_ms);
         // Earlier releases never expired uploads, so users get one full lifetime after the upgrade to notice.
-        if cluster.feature_level < level::UPLOADS_EXPIRE || cluster.raised_ms > before_ms {
+        if cluster.feature_level < level::UPLOADS_EXPIRE || cluster.raised_ms.abs_diff(now_ms) < life_ms {
             return Ok(());
         }
         // The cluster clock must agree, or a wall clock that jumps would remove uploads that have just begun.

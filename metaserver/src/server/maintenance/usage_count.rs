@@ -9,6 +9,7 @@ use crate::apply::account_storage;
 use crate::apply::bucket_rows::has_usage_row;
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
+use crate::server::periodic_checks::Check;
 
 #[derive(Default)]
 pub(super) struct UsageCount {
@@ -18,7 +19,7 @@ pub(super) struct UsageCount {
 }
 
 impl Periodic for UsageCount {
-    const NAME: &str = "usage-count";
+    const NAME: &str = Check::UsageCount.name();
     const RUNS_ON: RunsOn = RunsOn::Leader;
 
     fn state(&self) -> String {
@@ -28,6 +29,7 @@ impl Periodic for UsageCount {
     async fn round(&mut self, context: &Context) -> Result<(), MetaServerError> {
         let level = context.level();
         if self.done_at_level == Some(level) || level < proto::level::S3_SETTINGS {
+            context.checks.note_end(Check::UsageCount, context.platform.clock().now());
             return Ok(());
         }
         self.done_at_level = None;
@@ -39,6 +41,7 @@ impl Periodic for UsageCount {
                 let began = context.platform.clock().now();
                 let outcome = context.propose_in(bucket, Body::CountUsage(CountUsage { bucket: bucket.0 })).await?;
                 has_more = outcome.read::<Progress>().has_more;
+                context.checks.note_advance(Check::UsageCount, 0, began);
                 yield_to_clients(context, began).await;
             }
         }

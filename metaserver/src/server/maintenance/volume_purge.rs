@@ -41,7 +41,7 @@ impl Periodic for VolumePurge {
 /// Deletes the volumes whose time in the trash has ended.
 async fn expire_trashed(context: &Context) -> Result<(), MetaServerError> {
     let clock_ms = context.cluster_clock_ms().await?;
-    let now_ms = context.platform.clock().unix_ms();
+    let now_ms = context.cautious_unix_ms().await?;
     let find_due = move |txn: &Txn<'_>| {
         let is_due = |row: &TrashedVolumeRow| Ok(row.is_due(now_ms, clock_ms) && !is_kept_for_snapshots(txn, row)?);
         txn.find(&[keys::table::TRASHED_VOLUME], usize::MAX, is_due)
