@@ -296,6 +296,13 @@ impl Registry {
         client::volume::resize(&self.0.context.volumes, name, size, discard).await
     }
 
+    /// See [`client::damage::accept_loss_of_volume`].
+    #[boxed(?Send)]
+    pub async fn accept_loss(&self, name: &str) -> Result<types::range_set::RangeSet, VolumeError> {
+        self.release(name).await;
+        client::damage::accept_loss_of_volume(&self.0.context.volumes, name).await
+    }
+
     /// Rolls a volume back to a snapshot. Clients that connect meanwhile wait.
     ///
     /// Fails if the volume is attached, or if there is no such snapshot.

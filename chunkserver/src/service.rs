@@ -280,7 +280,9 @@ async fn carry_out(store: &Store, call: Call) -> Result<Reply, StoreError> {
             let len = payload.len();
             let counted = count(append.background);
             let _timer = store.appends().start(store.platform().clock());
-            let appended = if append.reserve {
+            let appended = if append.is_hole {
+                Box::pin(store.append_hole(target, epoch, offset, len, request, deadline)).await
+            } else if append.reserve {
                 Box::pin(store.append_from_reserve(target, epoch, offset, payload, request, deadline)).await
             } else {
                 Box::pin(store.append(target, epoch, offset, payload, request, deadline)).await
@@ -329,7 +331,8 @@ fn failure(error: &StoreError) -> Failure {
         StoreError::WrongOffset { len } => (class::REFETCH, code::WRONG_OFFSET, *len),
         StoreError::NoShard => (class::REFETCH, code::NO_SHARD, 0),
         StoreError::Beyond { len } => (class::ELSEWHERE, code::BEYOND, *len),
-        StoreError::Rot { offset } => (class::ELSEWHERE, code::ROT, *offset),
+        StoreError::Rot { offset, .. } => (class::ELSEWHERE, code::ROT, *offset),
+        StoreError::GivenUp { offset, .. } => (class::ELSEWHERE, code::GIVEN_UP, *offset),
         StoreError::Full => (class::ELSEWHERE, code::FULL, 0),
         // Another user of the same file system took the space first, or a data file cannot grow.
         StoreError::Disk(cause) if matches!(**cause, DiskError::Full { .. } | DiskError::TooLarge { .. }) => {
@@ -340,7 +343,9 @@ fn failure(error: &StoreError) -> Failure {
         }
         StoreError::BadRequest(_) => (class::GIVE_UP, code::BAD_REQUEST, 0),
     };
-    let mut failure = Failure::new(class, code, error.to_string());
-    failure.hint = hint;
-    failure
+    let damage_end = match error {
+        StoreError::Rot { end, .. } | StoreError::GivenUp { end, .. } => *end,
+        _ => 0,
+    };
+    Failure { hint, damage_end, ..Failure::new(class, code, error.to_string()) }
 }

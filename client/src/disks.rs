@@ -161,7 +161,7 @@ impl DiskMap {
 
     /// Records the latency of an append, which is all that is known of the speed of an older node's disks.
     pub fn note_append(&self, disk: u64, took: Duration) {
-        if self.0.meta.sick_parts().is_some_and(|parts| parts.unmeasured_disks.is_empty()) {
+        if self.0.meta.sick_parts().is_some_and(|parts| parts.unmeasured_disks.is_empty() && !parts.is_partial) {
             return;
         }
         let now = self.0.meta.platform().clock().now();

@@ -169,6 +169,7 @@ impl From<ReadError> for ObjectError {
         match error {
             ReadError::Gone(_) => ObjectError::NoSuchKey,
             ReadError::TooFewShards(text) => ObjectError::Unavailable(text),
+            ReadError::Lost(..) => ObjectError::Unavailable(error.to_string()),
             ReadError::Remote(error) => ObjectError::Unavailable(error.to_string()),
             ReadError::Meta(error) => error.into(),
         }

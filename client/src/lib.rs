@@ -12,6 +12,7 @@ pub mod background;
 pub mod blob;
 pub mod chunk;
 pub mod cold_reads;
+pub mod damage;
 pub mod disks;
 pub mod error;
 pub mod exports;

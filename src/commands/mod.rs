@@ -15,6 +15,7 @@ mod bench;
 mod bucket;
 mod cluster;
 mod config;
+mod damage;
 mod debug;
 mod disk;
 mod doctor;
@@ -113,6 +114,9 @@ pub enum Command {
     Doctor(Box<DoctorArgs>),
     /// Compare what disks hold with what the metadata says; exits with 1 if they differ
     Fsck(ReadArgs),
+    /// List the objects, files and ranges of volumes that are damaged, and where they can be restored from; exits with 1 if
+    /// there are any
+    Damage(ReadArgs),
     /// Make, list and delete buckets
     #[command(subcommand)]
     Bucket(BucketCommand),
@@ -286,6 +290,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Top(args) => with_platform(|platform| status::top::run(platform, args)),
         Command::Doctor(args) => with_platform(|platform| doctor::run(platform, *args)),
         Command::Fsck(args) => with_platform(|platform| fsck::run(platform, args)),
+        Command::Damage(args) => with_platform(|platform| damage::run(platform, args)),
         Command::Bucket(command) => with_platform(|platform| bucket::run(platform, command)),
         Command::Object(command) => with_platform(|platform| object::run(platform, command)),
         Command::Account(command) => with_platform(|platform| iam::account::run(platform, command)),

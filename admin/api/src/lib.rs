@@ -15,6 +15,7 @@ pub mod bucket_snapshots;
 pub mod buckets;
 pub mod classes;
 pub mod cluster;
+pub mod damage;
 pub mod disks;
 pub mod event_targets;
 pub mod exports;

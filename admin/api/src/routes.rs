@@ -4,6 +4,7 @@ use bytes::Bytes;
 use schemars::SchemaGenerator;
 
 use crate::body::{Binary, Content, Encoded, NoContent, RequestBody, ResponseBody, Text};
+use crate::damage;
 use crate::error::ApiResult;
 use crate::outcome::{Outcome, RestorePreview};
 use crate::{
@@ -177,6 +178,8 @@ routes! {
     Policy[GET_USAGE] GET "/v1/usage" usage::GetUsage => 200 usage::UsageReport;
     /// Check the reference counts of blobs and the usage of buckets and accounts.
     Root POST "/v1/usage/check" usage::CheckObjects => 200 usage::ObjectCheck;
+    /// List the objects, files and ranges of volumes that are damaged.
+    Root POST "/v1/damage" damage::FindDamage => 200 damage::DamageReport;
     /// Set the quota of a bucket or an account.
     Root POST "/v1/quota" usage::SetQuota => 200 usage::QuotaUsage;
     /// Sum up what accounts have stored and transferred.
@@ -443,6 +446,8 @@ routes! {
     Policy["bixi:TakeSnapshot"] POST "/v1/volumes/snapshot" volumes::TakeSnapshot => 200 volumes::Snapshot;
     /// Reset a volume to a snapshot.
     Policy["bixi:RollBackVolume"] POST "/v1/volumes/rollback" volumes::RollBackVolume => 200 volumes::RolledBackVolume;
+    /// Give up the damaged blocks of a volume.
+    Policy["bixi:RollBackVolume"] POST "/v1/volumes/accept-loss" damage::AcceptLoss => 200 damage::AcceptedLoss;
     /// Clone a snapshot.
     Policy["bixi:CreateVolume"] POST "/v1/volumes/clone" volumes::CloneVolume => 200 volumes::Volume;
     /// Start or cancel flattening a clone.

@@ -51,6 +51,9 @@ pub struct Status {
     pub chunks: Option<ChunkCounts>,
     /// Outstanding repairs.
     pub repair: RepairProgress,
+    /// When the periodic checks last ended.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub checks: Vec<PeriodicCheck>,
     /// Outstanding drains.
     pub drain: DrainProgress,
     /// Failures that both data and metadata survive now. Older servers omit it.
@@ -78,16 +81,18 @@ pub struct Status {
 impl Status {
     /// The state in one English line, whose beginning scripts match. An empty or unchecked cluster is never called safe.
     pub fn headline(&self) -> String {
-        let Some(ChunkCounts { healthy, co_located, degraded, lost, unknown, survives_losses, counting, .. }) =
-            self.chunks
-        else {
+        let Some(chunks) = &self.chunks else {
             return format!("{NOT_CHECKED}: the server gives no count of chunks");
         };
-        let sum = healthy + co_located + degraded + lost + unknown;
+        let ChunkCounts { healthy, co_located, degraded, lost, damaged, unknown, survives_losses, counting, .. } = *chunks;
+        let sum = healthy + co_located + degraded + lost + damaged + unknown;
         let MetadataStatus { voters, answering, .. } = self.meta;
         match (self.ready, sum, lost, degraded) {
             (false, ..) => "not ready: requests are refused for now".to_owned(),
             (_, _, 1.., _) => format!("DATA LOST: {lost} of {sum} chunks cannot be read"),
+            _ if damaged + chunks.doubtful_volumes > 0 => {
+                "DATA LOST OR DAMAGED: some bytes may be in no sound copy; `bixi damage` lists what needs them".to_owned()
+            }
             _ if counting && self.disks.iter().any(|disk| disk.starting) => {
                 format!("{NOT_CHECKED}: disks are still starting; `bixi disk list` shows them")
             }
@@ -171,8 +176,12 @@ pub struct ChunkCounts {
     pub co_located: u64,
     /// Readable, but missing shards.
     pub degraded: u64,
-    /// Unreadable.
+    /// Unreadable, because too few of their disks work.
     pub lost: u64,
+    /// On disks that work, but with damaged bytes that no other shard may have. Their other bytes can be read.
+    pub damaged: u64,
+    /// Not chunks, but the volumes with blocks that a lost record may have changed.
+    pub doubtful_volumes: u64,
     /// Of unknown health, because it is not known yet whether their disks work.
     pub unknown: u64,
     /// Further shards that every chunk can lose; null without chunks. A disk may hold several, see `survives`.
@@ -181,6 +190,22 @@ pub struct ChunkCounts {
     pub age_seconds: u64,
     /// Not all is checked yet, after a change of the leader or of a disk. There may be more damage than is shown.
     pub counting: bool,
+}
+
+/// A check for silent damage that is repeated for ever.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct PeriodicCheck {
+    /// Its name, as in the list of tasks.
+    pub name: String,
+    /// For a check that each disk has: the disk whose check has ended longest ago.
+    pub disk: Option<u64>,
+    /// How often it should end.
+    pub period_seconds: u64,
+    /// How long ago it last ran to its end; null if it has not yet.
+    pub ended_seconds_ago: Option<u64>,
+    /// It has stopped getting further.
+    pub overdue: bool,
 }
 
 /// Outstanding repairs.

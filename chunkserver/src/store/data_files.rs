@@ -144,10 +144,10 @@ impl DataFiles {
         Ok(ranges)
     }
 
-    /// [`File::read_at`] within one slot. A file that was not created yet is empty.
+    /// [`File::read_around_damage`] within one slot. A file that was not created yet is empty.
     pub(super) async fn read_at(&self, position: u64, len: usize) -> Result<Buffer, DiskError> {
         match self.existing(position) {
-            Some(data) => data.file.read_at(position - data.start, len).await,
+            Some(data) => data.file.read_around_damage(position - data.start, len).await,
             None => Ok(Buffer::zeroed(0)),
         }
     }

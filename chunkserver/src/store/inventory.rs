@@ -94,7 +94,7 @@ mod tests {
             let nothing = Inventory { after: 0, upto: 0, ..Inventory::default() };
             assert!(store.inventory(nothing).damaged.is_empty());
             sim.rot((1 << 20) + 4096 + 7);
-            assert!(matches!(store.read(target(2), 0, 90_000).await, Err(StoreError::Rot { offset: 0 })));
+            assert!(matches!(store.read(target(2), 0, 90_000).await, Err(StoreError::Rot { offset: 0, .. })));
             store.read(target(1), 0, 90_000).await.expect("the other one is sound");
             let damaged = store.inventory(nothing).damaged;
             assert_eq!(damaged.iter().map(|name| name.placement).collect::<Vec<_>>(), [2]);

@@ -84,9 +84,13 @@ pub enum StoreError {
     /// Bytes fail their checksum: read another shard, repair this one.
     #[error("bytes at {offset} fail their checksum")]
     Rot {
-        /// The offset of the damage within the shard.
+        /// Where the damage begins and ends within the shard.
         offset: u64,
+        end: u64,
     },
+    /// The shard has a hole, because no shard had these bytes when it was written. There is nothing to repair.
+    #[error("bytes {offset} to {end} were damaged in every shard, and are given up")]
+    GivenUp { offset: u64, end: u64 },
     /// The shard takes no appends until it is fenced.
     #[error("shard takes no appends after a failed write")]
     Broken,
@@ -130,6 +134,16 @@ struct ShardTable {
 /// its writer or a successor has had the chunk sealed.
 const ORPHANS_MATTER_MS: u64 = 24 * 3600 * 1000;
 
+fn orphans_matter_until(orphans_ms: u64, clock: &platform::clock::Clock) -> platform::clock::Instant {
+    // A time in the future is of a clock that was ahead, and counts as now.
+    let left_ms = ORPHANS_MATTER_MS.saturating_sub(clock.unix_ms().saturating_sub(orphans_ms));
+    if orphans_ms == 0 || left_ms == 0 {
+        Default::default()
+    } else {
+        clock.now() + std::time::Duration::from_millis(left_ms)
+    }
+}
+
 pub(crate) struct OpenStore {
     platform: Platform,
     disk: Disk,
@@ -139,6 +153,8 @@ pub(crate) struct OpenStore {
     state: RefCell<ShardTable>,
     /// See [`proto::disk::checkpoint::Checkpoint::orphans_ms`].
     orphans_ms: u64,
+    /// Until then the orphaned slots matter, whatever the wall clock does meanwhile.
+    orphans_matter_until: platform::clock::Instant,
     /// Woken when any shard's durable or accepted length, or epoch, changed.
     changed: Notify,
     flusher: Flusher,
@@ -244,8 +260,9 @@ impl OpenStore {
     /// Whether a shard that the store does not know may once have been stored here, in a slot that recovery found
     /// orphaned.
     fn may_have_forgotten(&self) -> bool {
-        // Clocks may have been set back.
-        self.orphans_ms > 0 && self.platform.clock().unix_ms().saturating_sub(self.orphans_ms) < ORPHANS_MATTER_MS
+        // The wall clock counts as well, because it may have been wrong at the start.
+        let clock = self.platform.clock();
+        clock.now() < self.orphans_matter_until || orphans_matter_until(self.orphans_ms, clock) > clock.now()
     }
 
     fn fail(&self, error: &DiskError) {

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use platform::buffer::Buffer;
-use proto::disk::record::{BLOCK, RecordHeader, blocks, checksum_table, is_inline};
+use proto::disk::record::{BLOCK, RecordHeader, blocks, checksum_table, hole_table, is_inline};
 use types::ids::StoreId;
 
 #[derive(Default)]
@@ -18,6 +18,10 @@ pub(super) struct Payload {
 impl Payload {
     pub(super) fn new(bytes: Bytes) -> Payload {
         Payload { table: checksum_table(&bytes).into(), bytes }
+    }
+
+    pub(super) fn hole(len: usize) -> Payload {
+        Payload { table: hole_table(len).into(), bytes: Buffer::zeros(len) }
     }
 
     pub(super) fn len(&self) -> usize {

@@ -8,7 +8,7 @@ use futures_util::stream::{self, StreamExt};
 use platform::buffer::Buffer;
 use platform::injected::InjectedBug;
 use proto::disk::packed::RecordRef;
-use proto::disk::record::{BLOCK, RecordHeader, RecordKind, is_inline, payload_start, verify_blocks};
+use proto::disk::record::{BLOCK, RecordHeader, RecordKind, is_hole, is_inline, payload_start, verify_blocks};
 
 use super::shard::ShardKey;
 use super::{Store, StoreError};
@@ -25,15 +25,23 @@ impl Store {
     /// damaged, so that it is repaired.
     ///
     /// Fails with `Beyond` if the shard ends before the range, `NoShard` if the shard is not here, `Rot` if a checksum
-    /// does not match, and `Disk` if the device fails. Wrong bytes are never returned.
+    /// does not match or a sector is bad, `GivenUp` at a hole, and `Disk` if the device fails. Wrong bytes are never returned.
     #[boxed(?Send)]
     pub async fn read(&self, target: ShardKey, offset: u64, len: usize) -> Result<Bytes, StoreError> {
         self.read_noting(target, offset, len, true).await
     }
 
-    /// Like [`Store::read`], but bypasses the table cache, so that headers are verified too.
-    pub(super) async fn read_all(&self, target: ShardKey, offset: u64, len: usize) -> Result<Bytes, StoreError> {
-        self.read_noting(target, offset, len, false).await
+    /// Like [`Store::read`], but bypasses the table cache, so that headers are verified too. After a hole it returns only the
+    /// bytes behind it.
+    pub(super) async fn read_all(&self, target: ShardKey, mut offset: u64, len: usize) -> Result<Bytes, StoreError> {
+        let range_end = offset + len as u64;
+        while offset < range_end {
+            match self.read_noting(target, offset, (range_end - offset) as usize, false).await {
+                Err(StoreError::GivenUp { end, .. }) => offset = end,
+                read => return read,
+            }
+        }
+        Ok(Bytes::new())
     }
 
     async fn read_noting(
@@ -45,7 +53,7 @@ impl Store {
     ) -> Result<Bytes, StoreError> {
         let read = self.read_verified(target, offset, len, by_tables).await;
         match &read {
-            Err(StoreError::Rot { offset }) => self.note_damage(target, *offset)?,
+            Err(StoreError::Rot { offset, .. }) => self.note_damage(target, *offset)?,
             Err(StoreError::Disk(_)) => self.note_damage(target, offset)?,
             _ => {}
         }
@@ -62,11 +70,13 @@ impl Store {
             return Err(StoreError::NoShard);
         }
         self.0.rot_found.set(self.0.rot_found.get() + 1);
-        tracing::warn!(
-            store = %self.0.id, placement = %target.placement, chunk = %target.chunk, offset,
-            "damaged bytes found"
-        );
-        state.damaged.insert(target.placement);
+        // Every read of the only copy meets the damage again.
+        if state.damaged.insert(target.placement) {
+            tracing::warn!(
+                store = %self.0.id, placement = %target.placement, chunk = %target.chunk, offset,
+                "damaged bytes found"
+            );
+        }
         Ok(())
     }
 
@@ -95,10 +105,12 @@ impl Store {
             return self.read_record(target, *only, (offset, end), by_tables).await;
         }
         let mut at = offset;
+        let mut gap_end = end;
         let mut parts = Vec::with_capacity(records.len());
         for record in records {
             // A gap between records means that recovery found the record there corrupt.
             if record.offset > at {
+                gap_end = record.offset;
                 break;
             }
             let upto = end.min(record.offset + u64::from(record.len));
@@ -112,7 +124,7 @@ impl Store {
             out.extend_from_slice(&bytes?);
         }
         if at < end {
-            return Err(StoreError::Rot { offset: at });
+            return Err(StoreError::Rot { offset: at, end: gap_end });
         }
         Ok(out.freeze())
     }
@@ -143,7 +155,7 @@ impl Store {
         if first * BLOCK <= GAP_MAX {
             let whole = self.0.data.read_at(record.position, BLOCK + last * BLOCK).await.map_err(io)?;
             if whole.len() < BLOCK + last * BLOCK {
-                return Err(StoreError::Rot { offset: start });
+                return Err(StoreError::Rot { offset: start, end });
             }
             let bytes = whole.freeze();
             self.check_header(target, record, &bytes[..BLOCK])?;
@@ -158,6 +170,9 @@ impl Store {
         let header = header.map_err(io)?;
         let data = data.map_err(io)?.freeze();
         self.check_header(target, record, &header)?;
+        if data.len() < (last - first) * BLOCK {
+            return Err(StoreError::Rot { offset: start, end });
+        }
         self.0.tables.remember(target, record, &header, self.0.config.tables_bytes);
         self.checked(record, &header, first, data, (from, to))
     }
@@ -191,7 +206,7 @@ impl Store {
                 && header.payload_len == record.len;
             is_named || self.0.platform.injected(InjectedBug::NameNotChecked)
         });
-        if fits { Ok(()) } else { Err(StoreError::Rot { offset: record.offset }) }
+        if fits { Ok(()) } else { Err(StoreError::Rot { offset: record.offset, end: record.end_offset() }) }
     }
 
     /// Checks blocks from `first` on and cuts `range` (bytes of the payload) out of them.
@@ -206,8 +221,13 @@ impl Store {
         if self.0.platform.injected(InjectedBug::ReadNotVerified) {
             return Ok(data.slice(range.0 - first * BLOCK..range.1 - first * BLOCK));
         }
-        verify_blocks(header, record.len as usize, first, &data)
-            .map_err(|block| StoreError::Rot { offset: record.offset + (block * BLOCK) as u64 })?;
+        verify_blocks(header, record.len as usize, first, &data).map_err(|block| {
+            let offset = record.offset + (block * BLOCK) as u64;
+            match is_hole(header) {
+                true => StoreError::GivenUp { offset: record.offset, end: record.end_offset() },
+                false => StoreError::Rot { offset, end: record.end_offset().min(offset + BLOCK as u64) },
+            }
+        })?;
         Ok(data.slice(range.0 - first * BLOCK..range.1 - first * BLOCK))
     }
 }

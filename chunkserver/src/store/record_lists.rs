@@ -90,8 +90,9 @@ impl Store {
         };
         let list = cut_records.get_or_try_init(search).await.map_err(Rc::new)?;
         records.extend(list.find(range.start.max(len), range.end));
-        if records.last().is_none_or(|record| record.end_offset() < range.end) {
-            return Err(StoreError::Beyond { len });
+        let found_end = records.last().map_or(len, |record| record.end_offset().max(len));
+        if found_end < range.end {
+            return Err(StoreError::Beyond { len: found_end });
         }
         tracing::debug!(%placement, len, ?range, "records beyond the cut of a shard are read");
         Ok(records)

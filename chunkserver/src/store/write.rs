@@ -52,7 +52,7 @@ impl Store {
         request: RequestId,
         deadline: Instant,
     ) -> Result<ShardState, StoreError> {
-        self.append_for(Purpose::Data, target, epoch, offset, payload, request, deadline).await
+        self.append_for(Purpose::Data, target, epoch, offset, Payload::new(payload), request, deadline).await
     }
 
     /// [`Store::append`] for compaction, which may use the reserve because it frees more space.
@@ -69,7 +69,20 @@ impl Store {
         deadline: Instant,
     ) -> Result<ShardState, StoreError> {
         let purpose = if payload.len() <= super::RELEASE_LEN_MAX { Purpose::Release } else { Purpose::Compaction };
-        self.append_for(purpose, target, epoch, offset, payload, request, deadline).await
+        self.append_for(purpose, target, epoch, offset, Payload::new(payload), request, deadline).await
+    }
+
+    /// Like [`Store::append_from_reserve`], for `len` bytes that are given up. Reads of them fail with `GivenUp`.
+    pub async fn append_hole(
+        &self,
+        target: ShardKey,
+        epoch: Epoch,
+        offset: u64,
+        len: usize,
+        request: RequestId,
+        deadline: Instant,
+    ) -> Result<ShardState, StoreError> {
+        self.append_for(Purpose::Compaction, target, epoch, offset, Payload::hole(len), request, deadline).await
     }
 
     #[expect(clippy::too_many_arguments, reason = "what an append says, and what it is for")]
@@ -79,18 +92,17 @@ impl Store {
         target: ShardKey,
         epoch: Epoch,
         offset: u64,
-        payload: Bytes,
+        payload: Payload,
         request: RequestId,
         deadline: Instant,
     ) -> Result<ShardState, StoreError> {
-        if payload.is_empty() || payload.len() > PAYLOAD_MAX {
+        if payload.len() == 0 || payload.len() > PAYLOAD_MAX {
             return Err(StoreError::BadRequest("append of 0 or more than 1 MiB"));
         }
         if self.is_failed() {
             return Err(StoreError::Failed);
         }
         let len = payload.len() as u64;
-        let payload = Payload::new(payload);
         let checksum = payload.checksum();
         let epoch = self.injected_epoch(target, epoch);
         let pieces = loop {

@@ -80,7 +80,15 @@ impl Compactor<'_> {
             while at < offset + len {
                 if !window.contains(&at) {
                     window = window_from(at, &live[move_index..]);
-                    read = content.logical(window.clone()).await?;
+                    read = match content.logical(window.clone()).await {
+                        Ok(read) => read,
+                        // The damage may lie in dead bytes between the extents.
+                        Err(_) if window.end > offset + len => {
+                            window.end = offset + len;
+                            content.logical(window.clone()).await?
+                        }
+                        Err(why) => return Err(why),
+                    };
                 }
                 let end = window.end.min(offset + len).min(at + batch.room() as u64);
                 batch.bytes.extend_from_slice(&read[(at - window.start) as usize..(end - window.start) as usize]);

@@ -6,10 +6,13 @@ use std::ops::Range;
 use bytes::Bytes;
 use platform::buffer::Buffer;
 use proto::rows::ChunkRow;
+use types::range_set::RangeSet;
 
+use super::holes::Holes;
 use super::pieces::Pieces;
 use super::sources::Sources;
 use crate::chunk::compressed::{self, ReadStored};
+use crate::chunk::damage;
 use crate::chunk::frames::{FrameReader, FrameTable};
 use crate::chunk::parity::Parity;
 
@@ -24,6 +27,11 @@ pub(super) struct Content<'a> {
 impl<'a> Content<'a> {
     pub(super) fn new(pieces: &'a Pieces, parity: &'a Parity, row: &'a ChunkRow) -> Result<Content<'a>, String> {
         Ok(Content { pieces, parity, row, sources: Sources::new(pieces, parity, row)?, table: OnceCell::new() })
+    }
+
+    /// See [`Sources::leaving_holes`].
+    pub(super) fn leaving_holes(self, holes: Option<&'a Holes>) -> Content<'a> {
+        Content { sources: self.sources.leaving_holes(holes), ..self }
     }
 
     /// Fills `out` with the stored bytes from `start` on. Those of a compressed chunk are its frames.
@@ -59,5 +67,9 @@ impl ReadStored for Content<'_> {
             Sources::new(self.pieces, self.parity, row)?.read_stored(range.start, &mut out).await?;
         }
         Ok(out.freeze())
+    }
+
+    async fn lost_stored(&self, row: &ChunkRow, range: Range<u64>) -> Result<RangeSet, String> {
+        damage::lost_in(&self.pieces.pacing.shards, self.pieces.chunk.0, row, range).await
     }
 }

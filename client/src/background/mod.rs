@@ -4,13 +4,14 @@
 //! left (`sources`), writes the missing shards to their new placements, seals them, reads them back (`targets`) and
 //! reports. The move is committed in Raft or it never happened, and a crash in the middle leaves placements that the
 //! metaserver deletes. A transcode (`transcode`) does the same with all shards of a chunk, and so does a compression (`compress`).
-//! A compaction (`compact`) moves the live bytes out of a chunk. These three read it as `content`.
+//! A compaction (`compact`) moves the live bytes out of a chunk. These three read it as `content`. Bytes that no shard has become `holes`.
 //! Bytes flow as fast as the stores admit them (`pieces`) and the network
 //! carries them (`window`).
 
 mod compact;
 mod compress;
 mod content;
+mod holes;
 mod pieces;
 mod rebuild;
 mod sources;
@@ -25,6 +26,7 @@ use std::time::Duration;
 use platform::clock::Instant;
 use platform::worker::{Next, Problem, StepResult, Worker};
 use proto::background::{Rank, job_memory};
+use proto::damage::OnLoss;
 use proto::meta::{ChunkEntry, FinishMove};
 use proto::plans::{Job, LeaseJobRequest, LiveExtent, RunningJob};
 use proto::rows::{ChunkRow, MoveRow};
@@ -33,6 +35,7 @@ use types::ids::ChunkId;
 
 use self::compact::Compactor;
 use self::compress::CompressError;
+use self::holes::Holes;
 use self::pieces::{Pacing, Pieces};
 use crate::chunk::parity::Parity;
 use crate::chunk::shards::Shards;
@@ -211,6 +214,7 @@ impl Executor {
 
     fn start_job(&mut self, leased: Job) {
         let stated_rank = leased.rank.map(|_| leased.rank());
+        let on_loss = leased.on_loss();
         let Job { chunk: Some(entry), live, frees_room, may_pad, .. } = leased else { return };
         let pending = entry.row.pending_move.as_ref();
         let target_redundancy = pending.and_then(|pending| pending.target_redundancy);
@@ -238,7 +242,7 @@ impl Executor {
         self.meta.platform().tasks().spawn(async move {
             let pieces = &job.pieces;
             let outcome = match &entry.row.pending_move {
-                Some(pending) => execute_move(pieces, writer.parity(), &entry.row, pending).await,
+                Some(pending) => execute_move(&meta, pieces, writer.parity(), &entry.row, pending, on_loss).await,
                 None => compact(&Compactor { meta, writer, pieces, may_pad }, &entry, &live).await,
             };
             job.outcome.set(Some(outcome));
@@ -247,7 +251,7 @@ impl Executor {
     }
 }
 
-async fn execute_move(pieces: &Pieces, parity: &Parity, row: &ChunkRow, pending: &MoveRow) -> JobOutcome {
+async fn execute_move(meta: &MetaClient, pieces: &Pieces, parity: &Parity, row: &ChunkRow, pending: &MoveRow, on_loss: OnLoss) -> JobOutcome {
     let chunk = pieces.chunk;
     let aborted = FinishMove { chunk: chunk.0, id: pending.id, ..FinishMove::default() };
     if pending.compresses {
@@ -260,11 +264,17 @@ async fn execute_move(pieces: &Pieces, parity: &Parity, row: &ChunkRow, pending:
             }
         });
     }
+    let holes = Holes::default();
+    let allowed_holes = (on_loss != OnLoss::Fail).then_some(&holes);
+    let record = async |built: Result<(), String>| {
+        built?;
+        holes.record(meta, pieces, parity, row, on_loss).await
+    };
     let built = if pending.target_redundancy.is_some() {
-        let built = transcode::transcode(pieces, parity, row, pending).await;
+        let built = record(transcode::transcode(pieces, parity, row, pending, allowed_holes).await).await;
         built.inspect_err(|why| tracing::warn!(%chunk, %why, "chunk could not be transcoded"))
     } else {
-        let built = rebuild::rebuild(pieces, parity, row, pending).await;
+        let built = record(rebuild::rebuild(pieces, parity, row, pending, allowed_holes).await).await;
         built.inspect_err(|why| tracing::warn!(%chunk, %why, "shard could not be rebuilt"))
     };
     JobOutcome::Move(FinishMove { commit: built.is_ok(), ..aborted })

@@ -19,6 +19,7 @@ use rpc::call::CallError;
 use rpc::peers::Peers;
 use tokio::sync::Mutex;
 use types::ids::{ChunkId, RequestId};
+use types::range_set::RangeSet;
 
 use super::window::Window;
 use crate::chunk::shards::{CallOptions, Shards};
@@ -96,13 +97,14 @@ impl Pieces {
         self.send(shard.disk, request, ranges.iter().map(len).sum(), ranges.iter().map(read)).await
     }
 
-    /// Appends `parts` to a shard as one piece, beginning at `offset`.
+    /// Appends `parts` to a shard as one piece, beginning at `offset`. Each lies wholly inside or outside the `holes`.
     pub(super) async fn append(
         &self,
         shard: ShardRow,
         epoch: u64,
         offset: u64,
         parts: Vec<Bytes>,
+        holes: &RangeSet,
     ) -> Result<(), CallError> {
         let request = self.pacing.peers.new_request();
         let bytes = parts.iter().map(|part| part.len() as u64).sum();
@@ -112,6 +114,7 @@ impl Pieces {
         let appends = parts.into_iter().map(|part| {
             let at = next;
             next += part.len() as u64;
+            let options = CallOptions { is_hole: holes.overlaps(at..next), ..options };
             self.pacing.shards.append(self.chunk.0, shard, epoch, at, part, options)
         });
         self.send(shard.disk, request, bytes, appends).await?.into_iter().try_for_each(|answer| answer.map(drop))

@@ -17,8 +17,10 @@ use proto::service::code;
 use rpc::call::CallError;
 use types::redundancy::Redundancy;
 
+use super::holes::Holes;
 use super::pieces::{Pieces, split};
-use crate::chunk::layout::{ColumnRun, column_runs, scatter};
+use crate::chunk::damage::shown_damage;
+use crate::chunk::layout::{ColumnRun, column_runs, scatter, stored_ranges};
 use crate::chunk::parity::Parity;
 
 pub(super) struct Sources<'a> {
@@ -28,6 +30,7 @@ pub(super) struct Sources<'a> {
     policy: Redundancy,
     /// Disks that have failed this job for another reason than damaged bytes. They are asked last.
     failed: RefCell<BTreeSet<u64>>,
+    holes: Option<&'a Holes>,
 }
 
 /// What the sources have answered for the range of one request.
@@ -35,15 +38,23 @@ pub(super) struct Sources<'a> {
 struct Gathered {
     range: Range<u64>,
     by_index: BTreeMap<u32, Bytes>,
-    /// The last offset inside the range at which a source ends or its damage begins.
+    /// The last offset inside the range at which a source ends, or its damage begins or ends.
     boundary: Option<u64>,
+    /// The sources that have shown damage in the range, and whether one of them has a hole there.
+    damaged_count: usize,
+    is_given_up: bool,
     last_error: Option<CallError>,
 }
 
 impl<'a> Sources<'a> {
     pub(super) fn new(pieces: &'a Pieces, parity: &'a Parity, row: &'a ChunkRow) -> Result<Sources<'a>, String> {
         let policy = row.redundancy.policy().ok_or("chunk without a policy")?;
-        Ok(Sources { pieces, parity, row, policy, failed: RefCell::default() })
+        Ok(Sources { pieces, parity, row, policy, failed: RefCell::default(), holes: None })
+    }
+
+    /// With `holes`, bytes that are lost are noted there and read as zeros. Otherwise they fail the read.
+    pub(super) fn leaving_holes(self, holes: Option<&'a Holes>) -> Sources<'a> {
+        Sources { holes, ..self }
     }
 
     /// Returns one piece of each of the `wanted` shards, in parts that fit into a request.
@@ -59,6 +70,9 @@ impl<'a> Sources<'a> {
             } else if let Some(boundary) = gathered.boundary {
                 // Too few sources hold all of this range, but enough may hold each side of the boundary.
                 pending.extend(self.gather(wanted, [boundary..end, start..boundary].into_iter()).await);
+            } else if let Some(holes) = self.holes.filter(|_| self.is_lost(&gathered)) {
+                let parts = self.with_holes(wanted, &gathered, holes);
+                shards.iter_mut().zip(parts).for_each(|(parts, part)| parts.push(part));
             } else {
                 let why = gathered.last_error.map_or("no other is left".to_owned(), |error| error.to_string());
                 return Err(format!("too few shards can be read at {start}: {why}"));
@@ -67,11 +81,36 @@ impl<'a> Sources<'a> {
         Ok(shards)
     }
 
+    /// Whether every holder has answered. A copy's hole shows that they all did so before.
+    fn is_lost(&self, gathered: &Gathered) -> bool {
+        gathered.by_index.len() + gathered.damaged_count == self.row.shards.len()
+            || gathered.is_given_up && self.policy.needed() == 1
+    }
+
+    fn with_holes(&self, wanted: &[u32], Gathered { range, by_index, .. }: &Gathered, holes: &Holes) -> Vec<Bytes> {
+        let data = self.policy.needed();
+        for column in (0..data).filter(|column| !by_index.contains_key(&(*column as u32))) {
+            let run = ColumnRun { column, start: range.start, end: range.end };
+            holes.add_stored(stored_ranges(data, self.cell(), run));
+        }
+        let part = |index: &u32| {
+            by_index.get(index).cloned().unwrap_or_else(|| {
+                holes.add_to_shard(*index, range.clone());
+                Buffer::zeros((range.end - range.start) as usize)
+            })
+        };
+        wanted.iter().map(part).collect()
+    }
+
+    fn cell(&self) -> u64 {
+        if self.policy.needed() == 1 { REQUEST_BYTES } else { self.row.cell_size.max(1) }
+    }
+
     /// Fills `out` with the chunk's stored bytes from `start` on.
     pub(super) async fn read_stored(&self, start: u64, out: &mut [u8]) -> Result<(), String> {
         let end = start + out.len() as u64;
         let data = self.policy.needed();
-        let cell = if data == 1 { REQUEST_BYTES } else { self.row.cell_size.max(1) };
+        let cell = self.cell();
         let out = RefCell::new(out);
         let read_column = async |run: ColumnRun| {
             for piece in split(run.start..run.end, PIECE_BYTES) {
@@ -126,9 +165,17 @@ impl<'a> Sources<'a> {
     fn note(&self, gathered: &mut Gathered, shard: &ShardRow, answer: Result<Bytes, CallError>) {
         match &answer {
             Ok(bytes) => drop(gathered.by_index.insert(shard.index, bytes.clone())),
-            Err(CallError::Refused(failure)) if matches!(failure.code, code::ROT | code::BEYOND) => {
-                let is_inside = gathered.range.start < failure.hint && failure.hint < gathered.range.end;
-                gathered.boundary = gathered.boundary.max(is_inside.then_some(failure.hint));
+            Err(error @ CallError::Refused(failure))
+                if matches!(failure.code, code::ROT | code::GIVEN_UP | code::BEYOND | code::NO_SHARD) =>
+            {
+                let Range { start, end } = gathered.range;
+                let inside = [failure.hint, failure.damage_end].into_iter().filter(|at| start < *at && *at < end);
+                gathered.boundary = gathered.boundary.max(inside.min());
+                gathered.damaged_count += usize::from(shown_damage(self.row, shard, start..end, error).is_some());
+                gathered.is_given_up |= failure.code == code::GIVEN_UP;
+                if failure.code == code::NO_SHARD {
+                    self.failed.borrow_mut().insert(shard.disk);
+                }
             }
             Err(_) => drop(self.failed.borrow_mut().insert(shard.disk)),
         }

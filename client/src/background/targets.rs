@@ -8,6 +8,7 @@ use futures_util::stream::{self, StreamExt, TryStreamExt};
 use platform::injected::InjectedBug;
 use proto::rows::ShardRow;
 use types::checksum::crc64;
+use types::range_set::RangeSet;
 
 use super::pieces::{Pieces, split};
 
@@ -28,32 +29,42 @@ struct Written {
 }
 
 impl Targets<'_> {
-    /// Builds shards of `len` bytes. `produce` returns the parts of one piece of each.
+    /// Builds shards of `len` bytes. `produce` returns the parts of one piece of each, and `holes_of` then says where the shard of an
+    /// index has holes.
     pub(super) async fn build(
         &self,
         len: u64,
         piece_len: u64,
         produce: impl AsyncFn(Range<u64>) -> Result<Vec<Vec<Bytes>>, String>,
+        holes_of: impl Fn(u32) -> RangeSet,
     ) -> Result<(), String> {
         let mut pieces = split(0..len, piece_len);
         let next = async || match pieces.next() {
             Some(piece) => produce(piece).await.map(Some),
             None => Ok(None),
         };
-        self.build_from(next).await
+        self.build_with_holes(next, &holes_of).await
     }
 
     /// Builds the shards from the pieces that `next` returns, each while the one before is written.
     pub(super) async fn build_from<E: From<String>>(
         &self,
+        next: impl AsyncFnMut() -> Result<Option<Vec<Vec<Bytes>>>, E>,
+    ) -> Result<(), E> {
+        self.build_with_holes(next, &|_| RangeSet::default()).await
+    }
+
+    async fn build_with_holes<E: From<String>>(
+        &self,
         mut next: impl AsyncFnMut() -> Result<Option<Vec<Vec<Bytes>>>, E>,
+        holes_of: &dyn Fn(u32) -> RangeSet,
     ) -> Result<(), E> {
         let mut written = Vec::new();
         let mut ready = next().await?;
         let mut len = 0;
         while let Some(piece) = ready {
             let piece_len: u64 = piece.first().into_iter().flatten().map(|part| part.len() as u64).sum();
-            let (done, following) = try_join(self.append(len, piece).err_into(), next()).await?;
+            let (done, following) = try_join(self.append(len, piece, holes_of).err_into(), next()).await?;
             written.extend(done);
             ready = following;
             len += piece_len;
@@ -72,15 +83,29 @@ impl Targets<'_> {
         Ok(reads.buffer_unordered(READ_BACK_DEPTH * self.shards.len().max(1)).try_collect().await?)
     }
 
-    async fn append(&self, offset: u64, pieces: Vec<Vec<Bytes>>) -> Result<Vec<Written>, String> {
+    async fn append(
+        &self,
+        offset: u64,
+        pieces: Vec<Vec<Bytes>>,
+        holes_of: &dyn Fn(u32) -> RangeSet,
+    ) -> Result<Vec<Written>, String> {
         let append = async |(shard, parts): (ShardRow, Vec<Bytes>)| {
+            let holes = holes_of(shard.index);
             let mut written = Written { shard, ranges: Vec::new(), sums: Vec::new() };
-            for part in &parts {
-                let start = written.ranges.last().map_or(offset, |last| last.end);
-                written.ranges.push(start..start + part.len() as u64);
-                written.sums.push(crc64(part));
+            let mut appends = Vec::new();
+            let mut start = offset;
+            for part in parts {
+                let end = start + part.len() as u64;
+                let slice = |range: &Range<u64>| part.slice((range.start - start) as usize..(range.end - start) as usize);
+                let mut ranges = holes.gaps(start..end);
+                written.sums.extend(ranges.iter().map(|range| crc64(&slice(range))));
+                written.ranges.extend(ranges.iter().cloned());
+                ranges.extend(holes.within(start..end));
+                ranges.sort_by_key(|range| range.start);
+                appends.extend(ranges.iter().map(slice));
+                start = end;
             }
-            let appended = self.pieces.append(shard, self.epoch, offset, parts).await;
+            let appended = self.pieces.append(shard, self.epoch, offset, appends, &holes).await;
             appended.map(|()| written).map_err(|error| format!("writing to disk {}: {error}", shard.disk))
         };
         try_join_all(self.shards.iter().copied().zip(pieces).map(append)).await

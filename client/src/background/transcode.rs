@@ -12,20 +12,24 @@ use proto::rows::{ChunkRow, MoveRow, ShardRow};
 use types::redundancy::Redundancy;
 
 use super::content::Content;
+use super::holes::Holes;
 use super::pieces::{Pieces, split};
 use super::targets::Targets;
 use crate::chunk::parity::Parity;
 
-/// Builds all shards of the move.
+/// Builds all shards of the move. With `holes`, copies are built even where bytes are lost.
 pub(super) async fn transcode(
     pieces: &Pieces,
     parity: &Parity,
     row: &ChunkRow,
     pending: &MoveRow,
+    holes: Option<&Holes>,
 ) -> Result<(), String> {
     let now = row.redundancy.policy().ok_or("no such policy")?;
     let layout = NewLayout::of(pieces, parity, row, pending)?;
-    let content = Content::new(pieces, parity, row)?;
+    // Parity would decode a hole as zeros.
+    let holes = holes.filter(|_| layout.policy.needed() == 1);
+    let content = Content::new(pieces, parity, row)?.leaving_holes(holes);
     let data = layout.policy.needed() as u64;
     // Narrow codes read several parts at once, so that each read is a whole piece.
     let read_len = layout.part_len() * (PIECE_BYTES / REQUEST_BYTES * now.needed() as u64).div_ceil(data);
@@ -45,7 +49,7 @@ pub(super) async fn transcode(
         Ok(shards)
     };
     let targets = Targets { pieces, shards: &pending.shards, epoch: row.epoch };
-    targets.build(pending.sealed_len, layout.piece_len(), produce).await?;
+    targets.build(pending.sealed_len, layout.piece_len(), produce, |_| holes.map(Holes::stored).unwrap_or_default()).await?;
     pieces.platform().cover("chunk is transcoded");
     Ok(())
 }

@@ -66,6 +66,8 @@ pub(crate) async fn read(
             }
             Err(error)
                 if matches!(error, ReadError::Remote(RemoteUnreadable { is_final: true }))
+                    // The first map may have come from the cache.
+                    || matches!(error, ReadError::Lost(..)) && failing_since.is_some()
                     || clock.now() > *failing_since.get_or_insert(clock.now()) + SHARDS_TIMEOUT.min(tree.timeout()) =>
             {
                 tracing::warn!(inode, offset = range.start, %error, "a file cannot be read");

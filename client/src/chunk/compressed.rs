@@ -7,12 +7,19 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use proto::rows::{ChunkRow, Frames};
+use types::range_set::RangeSet;
 
 use super::frames::{FrameError, FrameTable};
+
+/// More than the longest frame.
+const WALK_LEN: u64 = 4 << 20;
 
 /// Reads the stored bytes of a chunk from the shards that a row names.
 pub(crate) trait ReadStored {
     async fn read_stored(&self, row: &ChunkRow, range: Range<u64>) -> Result<Bytes, String>;
+
+    /// See [`super::damage::lost_in`].
+    async fn lost_stored(&self, row: &ChunkRow, range: Range<u64>) -> Result<RangeSet, String>;
 }
 
 pub(crate) async fn read_table(source: &impl ReadStored, row: &ChunkRow, frames: Frames) -> Result<FrameTable, String> {
@@ -21,11 +28,39 @@ pub(crate) async fn read_table(source: &impl ReadStored, row: &ChunkRow, frames:
         match read_checked(source, row, place, async |bytes| FrameTable::decode(frames, &bytes)).await {
             Ok(table) => return Ok(table),
             // Only a chunk that was compressed as one copy has a second table.
-            Err(why) if row.shards.len() > 1 => return Err(why),
             Err(why) => first_error = first_error.or(Some(why)),
         }
     }
-    Err(first_error.unwrap_or_default())
+    let table = FrameTable::places(&frames).map_err(|error| error.to_string())?.next().unwrap_or_default();
+    if source.lost_stored(row, table).await?.is_empty() {
+        return Err(first_error.unwrap_or_default());
+    }
+    Box::pin(walk_frames(source, row, frames)).await
+}
+
+/// Makes a table without the stored one, from the frames that lie before the first lost byte.
+async fn walk_frames(source: &impl ReadStored, row: &ChunkRow, frames: Frames) -> Result<FrameTable, String> {
+    let end = source.lost_stored(row, 0..frames.stored_len).await?.iter().next().map_or(0, |lost| lost.start);
+    let mut lens = Vec::new();
+    let mut at = 0;
+    while at < end {
+        let bytes = source.read_stored(row, at..end.min(at + WALK_LEN)).await?;
+        let mut walked = 0;
+        while let Some(len) = FrameTable::frame_len(&bytes[walked..]) {
+            lens.push(len);
+            walked += len as usize;
+        }
+        at = if walked == 0 { end } else { at + walked as u64 };
+    }
+    Ok(FrameTable::of_first(frames, &lens))
+}
+
+/// The logical bytes that are lost with these stored ones.
+pub(crate) async fn logical_of(source: &impl ReadStored, row: &ChunkRow, stored: &RangeSet) -> Result<RangeSet, String> {
+    match row.frames {
+        Some(frames) => Ok(read_table(source, row, frames).await?.lost_frames(stored)),
+        None => Ok(stored.clone()),
+    }
 }
 
 /// Reads stored bytes, and returns what `decode` makes of them.
@@ -67,6 +102,10 @@ mod tests {
         async fn read_stored(&self, row: &ChunkRow, range: Range<u64>) -> Result<Bytes, String> {
             let copy = &self.0[row.shards.first().ok_or("no shard")?.index as usize];
             Ok(Bytes::copy_from_slice(&copy[range.start as usize..range.end as usize]))
+        }
+
+        async fn lost_stored(&self, _: &ChunkRow, _: Range<u64>) -> Result<RangeSet, String> {
+            Ok(RangeSet::default())
         }
     }
 

@@ -16,8 +16,9 @@ use platform::buffer::Buffer;
 use proto::rows::Frames;
 use thiserror::Error;
 use types::checksum::crc64;
+use types::range_set::RangeSet;
 use zstd::bulk::{Compressor, Decompressor};
-use zstd::zstd_safe::{CParameter, compress_bound};
+use zstd::zstd_safe::{CParameter, compress_bound, find_frame_compressed_size};
 
 /// The logical bytes of a frame. A volume's are smaller, because its reads are.
 pub const FRAME_SIZE: u32 = 64 << 10;
@@ -143,6 +144,30 @@ impl FrameTable {
             return Err(FrameError::Table);
         }
         Ok(FrameTable { frames, ends: ends.into() })
+    }
+
+    /// A table of the first frames, whose stored lengths are given. All others are empty, and so fail to expand.
+    pub(super) fn of_first(frames: Frames, lens: &[u32]) -> FrameTable {
+        let all = lens.iter().chain(std::iter::repeat(&0)).take(FrameTable::cached_len(&frames) as usize / 4);
+        let ends = all.scan(0u32, |end, len| {
+            *end = end.saturating_add(*len);
+            Some(end.to_le_bytes())
+        });
+        FrameTable { frames, ends: ends.flatten().collect() }
+    }
+
+    /// The stored length of the frame at the start of `bytes`, if they have all of it.
+    pub(super) fn frame_len(bytes: &[u8]) -> Option<u32> {
+        find_frame_compressed_size(bytes).ok()?.try_into().ok()
+    }
+
+    /// The logical bytes of the frames that have lost some of these stored ones, or that the table does not know.
+    pub(super) fn lost_frames(&self, stored: &RangeSet) -> RangeSet {
+        let is_lost = |index: &u64| {
+            let frame = self.start_of(*index)..self.start_of(index + 1);
+            frame.is_empty() || stored.overlaps(frame)
+        };
+        (0..self.ends.len() as u64 / 4).filter(is_lost).map(|index| logical_range(&self.frames, index)).collect()
     }
 
     /// The bytes by which [`FrameTable::from_cached`] makes it again.

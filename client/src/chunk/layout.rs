@@ -36,6 +36,14 @@ pub fn column_runs(data: usize, cell: u64, start: u64, end: u64) -> Vec<ColumnRu
     runs
 }
 
+/// The chunk's bytes that a run of a data column holds, cell by cell.
+pub fn stored_ranges(data: usize, cell: u64, run: ColumnRun) -> impl Iterator<Item = std::ops::Range<u64>> {
+    (run.start / cell..run.end.div_ceil(cell)).map(move |row| {
+        let base = (row * data as u64 + run.column as u64) * cell;
+        base + run.start.saturating_sub(row * cell)..base + cell.min(run.end - row * cell)
+    })
+}
+
 /// Copies what `run` of a column holds of `start..end` into `out` (which begins at `start`).
 pub fn scatter(data: usize, cell: u64, run: ColumnRun, bytes: &[u8], start: u64, end: u64, out: &mut [u8]) {
     assert_eq!(bytes.len() as u64, run.end - run.start, "run and bytes disagree");

@@ -2,6 +2,7 @@
 
 pub mod cache;
 pub(crate) mod compressed;
+pub(crate) mod damage;
 mod frame_streams;
 pub mod frames;
 pub mod layout;

@@ -22,10 +22,12 @@ use proto::rows::{BlobRow, ChunkRow, ChunkState, Frames, ShardRow};
 use rpc::watch::Watch;
 use thiserror::Error;
 use types::ids::{ChunkId, Partition};
+use types::range_set::RangeSet;
 use types::redundancy::Redundancy;
 
 use super::cache::Cache;
 use super::compressed::{self, ReadStored};
+use super::damage;
 use super::frame_streams::{FrameStreams, WINDOW_LEN, Window, read_windows};
 use super::frames::FrameReader;
 use super::layout::{ColumnRun, column_runs, scatter};
@@ -59,6 +61,9 @@ pub enum ReadError {
     /// Too few shards answered with good bytes.
     #[error("{0}")]
     TooFewShards(String),
+    /// The chunk's row records these bytes as lost, so waiting for a disk is of no use.
+    #[error("chunk {0} is damaged in every shard at {1}; `bixi damage` lists what is lost")]
+    Lost(ChunkId, u64),
     #[error(transparent)]
     Remote(#[from] RemoteUnreadable),
     #[error(transparent)]
@@ -204,6 +209,9 @@ impl ChunkReader {
             };
             match read {
                 Ok(bytes) => return Ok(bytes),
+                Err(_) if attempt > 0 && row.lost().overlaps(offset..offset + len) => {
+                    return Err(ReadError::Lost(chunk, offset));
+                }
                 Err(why) => last = why,
             }
             if attempt > 0 {
@@ -214,7 +222,26 @@ impl ChunkReader {
         Err(ReadError::TooFewShards(format!("chunk {chunk} at {offset}: {last}")))
     }
 
-    async fn layout(&self, chunk: ChunkId, fresh: bool) -> Result<Rc<ChunkRow>, ReadError> {
+    /// The logical bytes of a range of a sealed chunk that no shard has any more. It reads all shards, so it is for after a failure.
+    ///
+    /// Fails if a shard that may have them does not answer.
+    #[boxed(?Send)]
+    pub async fn lost_in(&self, chunk: ChunkId, range: Range<u64>) -> Result<RangeSet, ReadError> {
+        let row = self.layout(chunk, true).await?;
+        let source = StoredChunk { reader: self, chunk };
+        let find = async {
+            let stored = if row.frames.is_some() { 0..row.stored_len() } else { range.clone() };
+            compressed::logical_of(&source, &row, &source.lost_stored(&row, stored).await?).await
+        };
+        let lost = find.await.map_err(|why| ReadError::TooFewShards(format!("chunk {chunk}: {why}")))?;
+        // The shards of an older row may have been deleted meanwhile.
+        if !lost.is_empty() && self.layout(chunk, true).await?.shards.iter().map(|shard| shard.placement).ne(row.shards.iter().map(|shard| shard.placement)) {
+            return self.lost_in(chunk, range).await;
+        }
+        Ok(lost.within(range).collect())
+    }
+
+    pub(crate) async fn layout(&self, chunk: ChunkId, fresh: bool) -> Result<Rc<ChunkRow>, ReadError> {
         if !fresh && let Some(row) = self.0.layouts.borrow_mut().get(chunk.0) {
             return Ok(row);
         }
@@ -506,5 +533,9 @@ impl ReadStored for StoredChunk<'_> {
         let read = |start: u64| self.reader.read_by(self.chunk, row, start, (range.end - start).min(READ_MAX));
         let parts = try_join_all(range.clone().step_by(READ_MAX as usize).map(read)).await?;
         Ok(if let [only] = &parts[..] { only.clone() } else { parts.concat().into() })
+    }
+
+    async fn lost_stored(&self, row: &ChunkRow, range: Range<u64>) -> Result<RangeSet, String> {
+        damage::lost_in(&self.reader.0.shards, self.chunk.0, row, range).await
     }
 }

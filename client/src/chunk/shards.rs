@@ -35,11 +35,13 @@ pub struct CallOptions<'a> {
     pub class: Option<TrafficClass>,
     /// An append may use the store's reserved space.
     pub reserve: bool,
+    /// See [`Append::is_hole`].
+    pub is_hole: bool,
 }
 
 impl From<RequestId> for CallOptions<'_> {
     fn from(request: RequestId) -> Self {
-        CallOptions { request, watch: None, class: None, reserve: false }
+        CallOptions { request, watch: None, class: None, reserve: false, is_hole: false }
     }
 }
 
@@ -69,6 +71,10 @@ impl Shards {
         let now = self.peers.platform().clock().now();
         let heard = self.busy.as_ref().and_then(|busy| busy.get());
         heard.is_some_and(|heard| now.saturating_since(heard) < BUSY)
+    }
+
+    pub(crate) fn new_request(&self) -> RequestId {
+        self.peers.new_request()
     }
 
     /// This process's view of the disks.
@@ -126,8 +132,9 @@ impl Shards {
         options: CallOptions<'_>,
     ) -> Result<ShardState, CallError> {
         let name = ShardName { placement: shard.placement, chunk, index: shard.index };
-        let reserve = options.reserve;
-        let body = Request::Append(Append { shard: name, epoch, offset, reserve, background: self.busy.is_some() });
+        let CallOptions { reserve, is_hole, .. } = options;
+        let background = self.busy.is_some();
+        let body = Request::Append(Append { shard: name, epoch, offset, reserve, background, is_hole });
         let clock = self.peers.platform().clock();
         let began = clock.now();
         let called = self.call(shard.disk, options, body, payload, APPEND_TIMEOUT).await;

@@ -180,7 +180,7 @@ impl Attempts {
 
 /// Records granted chunks in their owner's metadata before the first byte is written to them.
 pub type RegistrationHook =
-    Box<dyn Fn(Vec<ChunkEntry>) -> std::pin::Pin<Box<dyn Future<Output = Result<(), MetaError>>>>>;
+    Box<dyn Fn(Vec<ChunkEntry>, ChunkPolicy) -> std::pin::Pin<Box<dyn Future<Output = Result<(), MetaError>>>>>;
 
 struct WriterState {
     /// Its writes free space, so they may use reserved space.

@@ -95,7 +95,7 @@ impl MetaClient {
             .borrow()
             .parts
             .as_ref()
-            .is_some_and(|parts| parts.unmeasured_disks.binary_search(&disk).is_err())
+            .is_some_and(|parts| !parts.is_partial && parts.unmeasured_disks.binary_search(&disk).is_err())
     }
 
     /// How often the leader has called a disk slow for this process.

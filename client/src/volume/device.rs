@@ -72,6 +72,8 @@ pub(crate) struct VolumeState {
     pub hold: Cell<Option<u64>>,
     pub export_gate: Rc<ExportGate>,
     pub compaction: CompactionPolicy,
+    /// Chunks that compaction could not empty, with the bytes that were left. It tries again when those have changed.
+    pub stuck_chunks: RefCell<BTreeMap<u64, u64>>,
     pub defrag_queue: DefragQueue,
     pub flattening: Flattening,
     /// Used by encrypted volumes only.
@@ -148,6 +150,7 @@ impl Volume {
             export_gate: ExportGate::new(row),
             compaction: CompactionPolicy::new(config.chunk_len, now),
             range_locks: Rc::default(),
+            stuck_chunks: RefCell::default(),
             defrag_queue,
             flattening: Flattening::default(),
         }))

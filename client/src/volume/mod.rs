@@ -11,6 +11,7 @@
 //! - [`snapshots`] freezes the index at a moment and reads it later; [`stored`] gives a mirror the bytes as they are stored.
 //! - [`maintenance`] writes checkpoints, compacts, defragments and flattens, when [`planning`] finds that due.
 //! - [`ownership`] attaches and detaches; [`admin`] and [`resize`] are an operator's commands.
+//! - [`records`] reads the journal, also past lost bytes; [`damage`] says which ranges those have cost.
 //!
 //! Invariants: everything acknowledged is durable, so a flush has nothing to do; a volume has one owner,
 //! and an older one's appends are refused by sealed chunks, its chunks and checkpoints by its epoch.
@@ -21,6 +22,7 @@ mod config;
 mod context;
 mod convert;
 mod counts;
+mod damage;
 mod device;
 mod encrypted;
 mod error;
@@ -30,12 +32,14 @@ pub mod index;
 mod maintenance;
 mod ownership;
 mod planning;
+mod records;
 mod resize;
 mod snapshots;
 mod stored;
 mod write_path;
 mod writes;
 
+pub(crate) use admin::level_of;
 pub use admin::numbered::{NumberedVolume, delete_snapshot_in_trash, note_claim, note_format, numbered, with_snapshot};
 pub use admin::trash::{discard, discard_keeping_snapshots, discarded, has_trash, purge, restore};
 pub use admin::{
@@ -45,6 +49,7 @@ pub use admin::{
 pub use config::{CHUNK_LEN, MaintenanceConfig};
 pub use context::VolumeContext;
 pub use counts::Counts;
+pub use damage::{DamagedVolume, Losses, accept_loss, find_damage};
 pub use device::Volume;
 pub use error::VolumeError;
 pub use export_gate::ExportPass;

@@ -69,7 +69,7 @@ impl StoredBytes {
             for change in changes(older, &self.map, at, (end - at).min(STEP_LEN), STEP_PAGES).await? {
                 at = change.start + change.len;
                 let pieces =
-                    if change.is_changed { self.map.lookup(change.start, change.len).await? } else { Vec::new() };
+                    if change.is_changed { self.map.allocation(change.start, change.len).await? } else { Vec::new() };
                 for piece in pieces {
                     let has_data = piece.at.is_some();
                     data_len += if has_data { piece.len } else { 0 };

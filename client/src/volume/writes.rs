@@ -7,13 +7,12 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use platform::injected::InjectedBug;
-use proto::disk::journal::{Entry, EntryKind, record_kind};
+use proto::disk::journal::{Entry, EntryKind};
 
 use super::device::Volume;
 use super::error::VolumeError;
 use super::index::Index;
 use super::index::mapped::PagePin;
-use super::write_path::journal::Record;
 use super::write_path::range_locks::RangeGuard;
 use super::write_path::write_queue::{CompletedRecord, QueuedChange, TOGETHER_MAX, Wait};
 
@@ -100,14 +99,10 @@ impl Volume {
     fn begin(&self, sequence: u64, changes: Vec<QueuedChange>) {
         let begun = self.0.platform.clock().now();
         let this = self.clone();
+        let entries = changes.iter().map(|change| change.entry).collect();
+        let data = changes.iter().map(|change| change.data.clone()).collect();
+        let record = self.0.journal.record_of_changes(sequence, self.0.queue.acknowledged(), entries, data);
         self.0.platform.tasks().spawn(async move {
-            let record = Record {
-                kind: record_kind::CHANGES,
-                sequence,
-                moved_from: 0,
-                entries: changes.iter().map(|change| change.entry).collect(),
-                data: changes.iter().map(|change| change.data.clone()).collect(),
-            };
             let result = this.0.journal.append(record).await.map_err(|error| {
                 let stop_reason = this.ended();
                 let error = stop_reason.unwrap_or_else(|| VolumeError::from(error));

@@ -29,6 +29,7 @@ use crate::rows::{BlobRow, BucketRow, ClusterRow, ObjectRow};
 use crate::sealing::SealingRow;
 use crate::site::query::SiteView;
 use crate::site::questions::AskSite;
+use crate::damage::{self, AskDamagedChunks, AskDamagedNames, AskLossUsers};
 use crate::space::{AskReclaim, AskToCompact, ReclaimView};
 use crate::tenant::{Allowance, AskSuspension, ReportDemand};
 use crate::trash::{AskTrashedSettings, TrashEntry, TrashedVolumeRow};
@@ -184,6 +185,9 @@ single_answers! {
     Plan -> plan: Option<PlanView>;
     Reclaim(AskReclaim) -> reclaim: Option<ReclaimView>;
     MayCompact(AskToCompact) -> may_compact: bool;
+    DamagedChunks(AskDamagedChunks) -> chunks: Vec<ChunkEntry>;
+    LossUsers(AskLossUsers) -> loss_users: Option<Box<damage::LossUsers>>;
+    DamagedNames(AskDamagedNames) -> check: Option<CheckReport>;
     Trash -> trash: Vec<TrashEntry>;
     TrashedSettings(AskTrashedSettings) -> settings: Vec<SettingEntry>;
     BucketSnapshots(AskBucketSnapshots) -> bucket_snapshots: Option<Box<SnapshotList>>;
@@ -304,6 +308,8 @@ pub struct View {
     reclaim: Option<Box<ReclaimView>>,
     #[prost(bool, tag = "131")]
     may_compact: bool,
+    #[prost(message, optional, boxed, tag = "150")]
+    loss_users: Option<Box<damage::LossUsers>>,
     #[prost(message, repeated, tag = "20")]
     trash: Vec<TrashEntry>,
     /// There is no bucket of the number that was asked for.

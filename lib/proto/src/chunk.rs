@@ -31,6 +31,9 @@ pub struct Append {
     /// Background work: it yields to clients' requests.
     #[prost(bool, tag = "5")]
     pub background: bool,
+    /// The payload only holds the place of bytes that are given up, and reads of it fail. Since feature level 38.
+    #[prost(bool, tag = "6")]
+    pub is_hole: bool,
 }
 
 /// Raises the epoch, durably, then answers the length. Creates the shard, empty, if it is absent.
@@ -178,6 +181,15 @@ pub struct ScrubState {
     /// Rounds finished since the process started.
     #[prost(uint64, tag = "5")]
     pub rounds: u64,
+    /// How long ago the last round ended. Absent during a store's first round, and from older nodes.
+    #[prost(uint64, optional, tag = "6")]
+    pub ended_ago_ms: Option<u64>,
+    /// The present round takes much longer than it should.
+    #[prost(bool, tag = "7")]
+    pub is_overdue: bool,
+    /// How long a round should take: the cycle, or longer if the disk holds too much for that. 0 from older nodes.
+    #[prost(uint64, tag = "8")]
+    pub period_ms: u64,
 }
 
 /// Asks a process to take a directory of its machine into the pool, now and at every start.

@@ -22,8 +22,8 @@ use crate::tree::paths::{AskPath, ChangePath, PathChange};
 use crate::tree::query::{AskCheck, AskTree};
 use crate::{account, background, backup, bucket_snapshot, class, encryption, event, lifecycle, members, meta};
 use crate::{
-    export, ledger, nfs, object_edits, operator_setting, remote, root_key, sealing, site, snapshot_request, space,
-    tenant, trash, version, volume,
+    damage, export, ledger, nfs, object_edits, operator_setting, remote, root_key, sealing, site, snapshot_request,
+    space, tenant, trash, version, volume,
 };
 
 operations! {
@@ -99,6 +99,8 @@ operations! {
         MarkPresent(meta::DiskShards) = 132 => level::RETURNING_DISKS, LEADER, ALWAYS, NoDataset;
         DropUnknown(meta::DiskShards) = 22 => FIRST, LEADER, ALWAYS, NoDataset;
         MoveExtents(meta::MoveExtents) = 38 => FIRST, MEMBERS, ALWAYS, NoDataset;
+        NoteLoss(damage::NoteLoss) = 220 => level::BOUNDED_DAMAGE, MEMBERS, ALWAYS, NoDataset;
+        NoteExpanded(space::NoteExpanded) = 230 => level::BOUNDED_DAMAGE, AND_HOSTS, ALWAYS, NoDataset;
         // Buckets and objects.
         CreateBucket(meta::CreateBucket) = 30 as body => level_of_bucket(body), MEMBERS, GROWS,
             NoDataset.mirroring(Mirrored::Outcome);
@@ -145,6 +147,7 @@ operations! {
         CountUsage(bucket::CountUsage) = 91 => level::S3_SETTINGS, LEADER, ALWAYS, NoDataset;
         RunLifecycle(lifecycle::RunLifecycle) = 95 as body => level::S3_SETTINGS, LEADER, ALWAYS, Bucket(body.bucket());
         StoreClock(lifecycle::StoreClock) = 98 => level::S3_SETTINGS, LEADER, ALWAYS, NoDataset;
+        NoteChecks(crate::periodic_check::ChecksRow) = 231 => level::BOUNDED_DAMAGE, LEADER, ALWAYS, NoDataset;
         // Snapshots of flat buckets, and clones of both kinds. A tree's snapshots are changed by `ManageTree`.
         ManageFlatSnapshots(change::ManageTree) = 150 as body => level::BUCKET_SNAPSHOTS, GATEWAY, ALWAYS,
             effects_of_managing(body);
@@ -300,6 +303,9 @@ operations! {
         Plan(AskAll) = 15 => FIRST, MEMBERS;
         Reclaim(space::AskReclaim) = 120 => FIRST, GATEWAY;
         MayCompact(space::AskToCompact) = 121 => FIRST, CLIENTS;
+        DamagedChunks(damage::AskDamagedChunks) = 150 => FIRST, GATEWAY;
+        LossUsers(damage::AskLossUsers) = 151 => FIRST, GATEWAY;
+        DamagedNames(damage::AskDamagedNames) = 152 => FIRST, GATEWAY;
         Trash(AskAll) = 20 => FIRST, MEMBERS;
         TrashedSettings(trash::AskTrashedSettings) = 58 => level::RESTORED_SETTINGS, MEMBERS;
         TrashedVolumes(AskAll) = 21 => FIRST, MEMBERS;

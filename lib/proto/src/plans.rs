@@ -276,6 +276,8 @@ pub struct Job {
     /// The compaction may pad its last stripe. Below [`crate::level::COMPRESSION`], a seal could cut into that stripe.
     #[prost(bool, tag = "8")]
     pub may_pad: bool,
+    #[prost(enumeration = "crate::damage::OnLoss", tag = "9")]
+    pub on_loss: i32,
 }
 
 /// An extent and its blob.
@@ -316,6 +318,19 @@ pub struct MetaState {
     /// The last entry at which all replicas hash their states; 0 = none since its start.
     #[prost(uint64, tag = "9")]
     pub hashed_at: u64,
+    /// Its last hashes, for replicas that take longer over theirs. Empty from older nodes.
+    #[prost(message, repeated, tag = "30")]
+    pub recent_hashes: Vec<StateHash>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct StateHash {
+    /// The entry after which the state was hashed.
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    /// 0 = the state could not be read.
+    #[prost(uint64, tag = "2")]
+    pub hash: u64,
 }
 
 /// A replica that starts empty asks to be let in, in place of an older one at the same address.

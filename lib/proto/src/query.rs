@@ -355,12 +355,22 @@ pub struct StatusView {
     /// Chunks whose health is not known yet. Older leaders do not say, and count them as degraded or lost.
     #[prost(uint64, optional, tag = "42")]
     pub unknown: Option<u64>,
+    /// Chunks whose disks work, but that may have lost bytes which are needed. Older leaders count them as lost.
+    #[prost(uint64, tag = "43")]
+    pub damaged: u64,
+    /// Volumes with blocks that a lost record may have changed.
+    #[prost(uint64, tag = "44")]
+    pub doubtful_volumes: u64,
 }
 
 impl StatusView {
     /// The chunks of every health.
     pub fn chunk_count(&self) -> u64 {
-        self.healthy + self.crowded + self.degraded + self.lost + self.unknown.unwrap_or(0)
+        self.healthy + self.crowded + self.degraded + self.lost + self.damaged + self.unknown.unwrap_or(0)
+    }
+
+    pub fn has_damaged_data(&self) -> bool {
+        self.damaged + self.doubtful_volumes > 0
     }
 }
 

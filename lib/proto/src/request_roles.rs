@@ -43,6 +43,7 @@ impl Request {
             Request::ForwardVolume(_) => Roles::GATEWAY,
             Request::ReadCold(_) => Roles::GATEWAY.and(Roles::MOUNT),
             // The certificate only admits the request. The key that has signed it decides what is issued.
+            Request::StoppedReplicas(_) => Roles::GATEWAY,
             Request::RenewHost(_) => Roles::VOLUME.and(Roles::MOUNT).and(Roles::BACKUP),
             // The certificate in a pairing token allows only the request to pair.
             Request::Site(request) if matches!(request.question, Some(PeerQuestion::Pair(_))) => Roles::JOIN,
@@ -85,7 +86,7 @@ impl Request {
             | Request::LeaveReplica(_)
             | Request::LogEnd(_) => Roles::META,
             Request::Site(_) => Roles::SITE,
-            Request::ForwardVolume(_) | Request::ReadCold(_) | Request::RenewHost(_) => Roles::GATEWAY,
+            Request::ForwardVolume(_) | Request::ReadCold(_) | Request::RenewHost(_) | Request::StoppedReplicas(_) => Roles::GATEWAY,
         }
     }
 }

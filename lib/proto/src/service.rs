@@ -110,6 +110,9 @@ pub enum Request {
     /// To a node: the next certificate of a host.
     #[prost(message, tag = "39")]
     RenewHost(Box<members::RenewHost>),
+    /// To a node: its replicas that do not serve. It is asked while no leader collects that.
+    #[prost(message, tag = "46")]
+    StoppedReplicas(plans::MetaStateRequest),
 }
 
 impl Request {
@@ -151,6 +154,7 @@ impl Request {
             Request::Site(_) => "site",
             Request::ReadCold(_) => "read-cold",
             Request::RenewHost(_) => "renew-host",
+            Request::StoppedReplicas(_) => "stopped-replicas",
         }
     }
 
@@ -211,6 +215,8 @@ pub enum Answer {
     Forwarded(Box<forward::Forwarded>),
     #[prost(message, tag = "44")]
     Site(Box<site::link::SiteAnswer>),
+    #[prost(message, tag = "45")]
+    StoppedReplicas(crate::query::health::StoppedReplicas),
 }
 
 /// An acknowledgement without data.
@@ -276,6 +282,8 @@ pub mod code {
     pub const UNREADABLE: u32 = 21;
     /// The command changes a directory that is delegated to a mount, which has not given it back yet.
     pub const DELEGATED: u32 = 22;
+    /// The shard has a hole there: no shard had these bytes when it was written.
+    pub const GIVEN_UP: u32 = 23;
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -296,12 +304,15 @@ pub struct Failure {
     /// The address of the likely leader, if it runs on a cluster node. Empty from older replicas.
     #[prost(string, tag = "10")]
     pub leader_address: String,
+    /// Where the damage or the hole ends that begins at `hint`; 0 from older stores.
+    #[prost(uint64, tag = "11")]
+    pub damage_end: u64,
 }
 
 impl Failure {
     /// A refusal of the given class and code.
     pub fn new(class: u32, code: u32, text: impl Into<String>) -> Failure {
-        Failure { class, code, text: text.into(), hint: 0, leader_address: String::new() }
+        Failure { class, code, text: text.into(), ..Failure::default() }
     }
 
     /// The leader's refusal for lack of space. Older clients give up in either case.
@@ -321,7 +332,7 @@ pub struct RequestMessage {
     /// What is asked; absent = unknown to this build.
     #[prost(
         oneof = "Request",
-        tags = "1,2,3,4,5,6,7,8,15,18,19,20,21,22,23,24,25,26,27,30,31,32,33,34,35,36,37,38,39,40,41,42,43,44,45"
+        tags = "1,2,3,4,5,6,7,8,15,18,19,20,21,22,23,24,25,26,27,30,31,32,33,34,35,36,37,38,39,40,41,42,43,44,45,46"
     )]
     pub body: Option<Request>,
     /// The caller's incarnation of the cluster; see [`crate::incarnation`].
@@ -336,7 +347,7 @@ pub struct RequestMessage {
 /// An answer on the wire.
 #[derive(Clone, PartialEq, Message)]
 pub struct AnswerMessage {
-    #[prost(oneof = "Answer", tags = "1,2,3,4,5,6,7,15,20,21,22,23,24,25,26,27,28,29,40,41,42,43,44")]
+    #[prost(oneof = "Answer", tags = "1,2,3,4,5,6,7,15,20,21,22,23,24,25,26,27,28,29,40,41,42,43,44,45")]
     pub body: Option<Answer>,
     /// The incarnation in which the answering process has started.
     #[prost(uint64, tag = "100")]

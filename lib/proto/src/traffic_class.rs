@@ -89,6 +89,7 @@ impl Request {
             | Request::AddRootKey(_)
             | Request::BeginBackup(_)
             | Request::Site(_)
+            | Request::StoppedReplicas(_)
             | Request::RenewHost(_) => TrafficClass::Metadata,
         }
     }

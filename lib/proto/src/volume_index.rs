@@ -54,4 +54,7 @@ pub struct IndexRoot {
     pub pages: Vec<PageRow>,
     #[prost(message, repeated, tag = "2")]
     pub live: Vec<LiveRow>,
+    /// The ranges that a lost record may have changed. Reads of them fail. Since feature level 38.
+    #[prost(message, optional, tag = "3")]
+    pub doubtful: Option<crate::damage::Ranges>,
 }

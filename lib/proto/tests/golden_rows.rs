@@ -258,6 +258,7 @@ fn golden_bytes_of_a_command() {
 #[test]
 fn golden_bytes_of_a_request_and_a_refusal() {
     let append = Append {
+        is_hole: false,
         shard: ShardName { placement: 7, chunk: 0x102, index: 2 },
         epoch: 3,
         offset: 4096,
@@ -277,8 +278,8 @@ fn golden_bytes_of_a_request_and_a_refusal() {
 
 #[test]
 fn golden_bytes_of_volume_rows() {
-    assert_golden(VolumeChunkRow { order: 3, bytes: 128 << 20, born: 0, dropped: 0 }, "08031080808040");
-    let dropped = VolumeChunkRow { order: 3, bytes: 1, born: 4, dropped: 5 };
+    assert_golden(VolumeChunkRow { order: 3, bytes: 128 << 20, ..VolumeChunkRow::default() }, "08031080808040");
+    let dropped = VolumeChunkRow { order: 3, bytes: 1, born: 4, dropped: 5, is_for_moves: false };
     assert_golden(dropped, "0803100118042005");
     let volume = VolumeRow {
         id: (1 << 48) | 2,

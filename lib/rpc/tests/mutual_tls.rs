@@ -108,6 +108,7 @@ async fn ask(peers: &Peers, address: &str, body: Request, payload: Bytes) -> Res
 
 fn append() -> Request {
     Request::Append(Append {
+        is_hole: false,
         shard: ShardName { placement: 1, chunk: 1, index: 0 },
         epoch: 1,
         offset: 0,

@@ -10,6 +10,7 @@ pub mod latency;
 pub mod names;
 pub mod network;
 pub mod period;
+pub mod range_set;
 pub mod redundancy;
 pub mod size;
 pub mod volume;

@@ -151,7 +151,9 @@ pub(super) fn seal(txn: &mut Txn<'_>, env: &Env, body: &SealChunk) -> Applied<Ch
         let good = body.keep.contains(&shard.placement) && in_use(txn, shard.disk)?;
         if good { kept.push(shard) } else { dropped.push(shard) }
     }
-    if kept.len() < policy.needed() {
+    // Shards that have lost the end of committed bytes still have the rest.
+    let short = if env.level >= level::BOUNDED_DAMAGE { &body.keep_short[..] } else { &[] };
+    if kept.len() + dropped.iter().filter(|shard| short.contains(&shard.placement)).count() < policy.needed() {
         // Too few shards are left to read the chunk. It may be sealed empty only if nothing refers to it. Any later
         // commit is then refused, because it lies beyond the sealed length.
         if env.level < level::EMPTY_SEALS || body.len > 0 || row.live_bytes > 0 {
@@ -223,7 +225,8 @@ fn forget_shard(txn: &mut Txn<'_>, chunk: ChunkId, remaining: &[ShardRow], shard
 }
 
 /// Writes a chunk's row and what follows from it: the chunk is marked for deletion when nothing can refer to it any
-/// more, and listed for repair when it has fewer good shards than its policy asks for or a move is under way.
+/// more, and listed for repair when it has fewer good shards than its policy asks for, a move is under way, or it has
+/// lost bytes that matter.
 pub(super) fn settle(txn: &mut Txn<'_>, chunk: ChunkId, mut row: ChunkRow) -> Result<ChunkEntry, Stop> {
     let shards_wanted = row.redundancy.policy().map_or(0, |policy| policy.shards());
     let released = row.released || txn.injected(InjectedBug::ReclaimOfLiveSession);
@@ -248,7 +251,7 @@ pub(super) fn settle(txn: &mut Txn<'_>, chunk: ChunkId, mut row: ChunkRow) -> Re
         // A chunk without bytes has nothing to rebuild; it goes when its writer releases it.
         let good = row.shards.iter().filter(|shard| !shard.bad).count();
         let lacks = row.state() == ChunkState::Sealed && row.sealed_len > 0 && good < shards_wanted;
-        if lacks || row.pending_move.is_some() {
+        if lacks || row.pending_move.is_some() || row.has_harmful_loss() {
             txn.put_bytes(keys::missing(chunk), Vec::new());
         } else {
             txn.delete_if_present(keys::missing(chunk))?;

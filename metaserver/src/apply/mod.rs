@@ -20,6 +20,7 @@ pub(crate) mod context;
 mod counters;
 pub(crate) mod disks;
 mod events;
+mod expanded_chunks;
 pub(crate) mod export_rows;
 mod exports;
 mod history;
@@ -29,6 +30,7 @@ mod kms;
 pub(crate) mod ledger;
 pub(crate) mod lifecycle;
 mod locks;
+pub(crate) mod losses;
 pub(crate) mod nfs_clients;
 mod object_edits;
 mod objects;
@@ -251,6 +253,7 @@ fn dispatch(txn: &mut Txn<'_>, env: &Env, cluster: ClusterRow, body: &Body) -> A
         Body::GrantChunks(body) => chunks::grant(txn, env, body)?.into(),
         Body::RaiseEpoch(body) => chunks::raise_epoch(txn, body)?,
         Body::SealChunk(body) => chunks::seal(txn, env, body)?.into(),
+        Body::NoteLoss(body) => losses::note(txn, body)?.into(),
         Body::ShortenChunk(body) => chunks::shorten(txn, body)?.into(),
         Body::StartMove(body) => chunks::start_move(txn, body)?.into(),
         Body::FinishMove(body) => chunks::finish_move(txn, body)?.into(),
@@ -287,7 +290,11 @@ fn dispatch(txn: &mut Txn<'_>, env: &Env, cluster: ClusterRow, body: &Body) -> A
         Body::CompleteUpload(body) => uploads::complete(txn, env, body)?.into(),
         Body::AbortUpload(body) => uploads::abort(txn, env, body)?.into(),
         Body::ExpireUpload(body) => uploads::expire(txn, env, body)?.into(),
-        Body::MoveExtents(body) => references::move_extents(txn, env, body)?.into(),
+        Body::MoveExtents(body) => {
+            expanded_chunks::note_copies(txn, env, body)?;
+            references::move_extents(txn, env, body)?.into()
+        }
+        Body::NoteExpanded(body) => expanded_chunks::note(txn, env, body.chunk)?.into(),
         Body::ReleaseBlobs(body) => blob_queue::release_queued(txn, env, body)?.into(),
         Body::PutAccessKey(body) => buckets::put_access_key(txn, env, body)?.into(),
         Body::ChangeAccount(body) => accounts::change(txn, body)?.into(),
@@ -311,6 +318,10 @@ fn dispatch(txn: &mut Txn<'_>, env: &Env, cluster: ClusterRow, body: &Body) -> A
         Body::Transition(body) => lifecycle::transition(txn, env, body)?.into(),
         Body::AcknowledgeEvents(body) => events::acknowledge(txn, body)?.into(),
         Body::StoreClock(_) => Outcome::default(),
+        Body::NoteChecks(row) => {
+            txn.put(keys::checks(), row);
+            Outcome::default()
+        }
         Body::ManageFlatSnapshots(body) => buckets::manage_snapshots(txn, env, body)?.into(),
         Body::CloneBucket(body) => clones::begin(txn, env, body)?.into(),
         Body::FillClone(body) => clones::fill(txn, env, body)?.into(),

@@ -130,6 +130,9 @@ fn refer(txn: &mut Txn<'_>, env: &Env, blob: BlobId, extent: &ExtentRow) -> Resu
     if row.session != env.session.0 || released || row.state() == ChunkState::Deleting || sealed_below {
         return refuse(Refusal::Chunk, format!("chunk {chunk} cannot be referred to by this session at {end}"));
     }
+    if row.lost().overlaps(extent.offset..extent.offset.saturating_add(extent.len)) {
+        return refuse(Refusal::Chunk, format!("chunk {chunk} has lost these bytes"));
+    }
     row.committed_len = row.committed_len.max(end);
     row.live_bytes = txn.counters.raised(StoredCounter::ChunkBytes, row.live_bytes, extent.len);
     txn.put(keys::chunk(chunk), &row);

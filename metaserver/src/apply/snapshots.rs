@@ -442,6 +442,8 @@ pub(super) fn return_to(txn: &mut Txn<'_>, env: &Env, row: &mut VolumeRow, snaps
     row.resumable_epoch = None;
     row.root = snapshot.root.clone();
     row.used = snapshot.used;
+    // Blocks that the snapshot holds in doubt are counted again by the next checkpoint.
+    row.doubtful_bytes = 0;
     row.is_alone = snapshot.is_alone;
     row.size = snapshot.size;
     save(txn, env, row);

@@ -335,7 +335,8 @@ pub(super) fn take_chunks(txn: &mut Txn<'_>, env: &Env, body: &TakeChunks) -> Ap
         chunk.of_volume = true;
         chunk.stays_plain = env.level >= level::COMPRESSION && (row.stays_plain || row.encryption.is_some());
         txn.put(keys::chunk(id), &chunk);
-        txn.put(key, &VolumeChunkRow { order: row.next_order, bytes: chunk.capacity, born, dropped: 0 });
+        let is_for_moves = body.is_for_moves && env.level >= level::BOUNDED_DAMAGE;
+        txn.put(key, &VolumeChunkRow { order: row.next_order, bytes: chunk.capacity, born, dropped: 0, is_for_moves });
         row.next_order += 1;
     }
     save(txn, env, &mut row);
@@ -373,6 +374,9 @@ pub(super) fn checkpoint(txn: &mut Txn<'_>, env: &Env, body: &Checkpoint) -> App
     row.root = body.root.clone();
     row.sequence = body.sequence;
     row.used = body.used;
+    if env.level >= level::BOUNDED_DAMAGE {
+        row.doubtful_bytes = body.doubtful_bytes;
+    }
     row.from_order = body.from_order;
     if row.base.is_some() && env.level >= level::FLATTEN {
         row.is_alone = body.is_alone;

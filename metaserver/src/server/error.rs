@@ -59,6 +59,9 @@ impl MetaServerError {
             MetaServerError::Replica(error @ ReplicaError::Stopped(_)) => {
                 Failure::new(class::ELSEWHERE, code::NOT_LEADER, error.to_string())
             }
+            MetaServerError::Replica(error @ ReplicaError::TooLarge { .. }) => {
+                Failure::new(class::GIVE_UP, code::BAD_REQUEST, error.to_string())
+            }
             MetaServerError::State(fault) => Failure::new(class::ELSEWHERE, code::NOT_LEADER, fault.to_string()),
         }
     }

@@ -126,7 +126,7 @@ fn report(chunks: Option<ChunkCounts>, disks: Vec<DiskReport>, trees: Vec<TreeRe
     let disks_unchecked = unchecked().count();
     let is_faultless = differences == 0
         && unchecked().all(|disk| disk.pending.is_some())
-        && chunks.as_ref().is_some_and(|chunks| chunks.degraded == 0 && chunks.lost == 0)
+        && chunks.as_ref().is_some_and(|chunks| chunks.degraded + chunks.lost + chunks.damaged + chunks.doubtful_volumes == 0)
         && objects.problem_count == 0
         && objects.lost_count == 0
         && trees.iter().all(TreeReport::is_sound);
@@ -145,12 +145,13 @@ fn report(chunks: Option<ChunkCounts>, disks: Vec<DiskReport>, trees: Vec<TreeRe
 }
 
 fn next_steps(report: &Report) -> Vec<Sentence> {
-    let ChunkCounts { degraded, lost, .. } = report.chunks.clone().unwrap_or_default();
+    let ChunkCounts { degraded, lost, damaged, doubtful_volumes, .. } = report.chunks.clone().unwrap_or_default();
     let pending_count = report.disks.iter().filter(|disk| disk.pending.is_some()).count();
     let steps = [
         (report.sound, "cli.fsck_sound"),
         (report.undecided, "cli.fsck_undecided"),
         (report.disks_unchecked > pending_count || lost > 0, "cli.fsck_unreached"),
+        (damaged + doubtful_volumes > 0, "finding.data_damaged.remedy"),
         (report.differences > 0 || degraded > 0, "cli.fsck_repairs"),
         (report.objects.problem_count > 0 || trees::problem_count(&report.trees) > 0, "cli.fsck_metadata"),
         (!report.cold_data.iter().all(RemoteReport::is_sound), "cli.fsck_cold_data"),
@@ -160,7 +161,7 @@ fn next_steps(report: &Report) -> Vec<Sentence> {
 }
 
 fn as_text(report: &Report) -> String {
-    let ChunkCounts { degraded, lost, .. } = report.chunks.clone().unwrap_or_default();
+    let ChunkCounts { degraded, lost, damaged, doubtful_volumes, .. } = report.chunks.clone().unwrap_or_default();
     let mut out = if report.sound {
         "sound: every disk holds what the metadata says\n\n".to_owned()
     } else if report.undecided {
@@ -170,8 +171,10 @@ fn as_text(report: &Report) -> String {
             0 => String::new(),
             count => format!(", {count} trees inconsistent or not checked"),
         };
+        let counts = [(damaged, "damaged"), (doubtful_volumes, "volumes with blocks in doubt")].into_iter();
+        let damage = String::from_iter(counts.filter(|one| one.0 > 0).map(|(count, what)| format!(", {count} {what}")));
         format!(
-            "NOT SOUND: {} differences, {} disks not reached, {degraded} chunks degraded, {lost} lost{trees}\n\n",
+            "NOT SOUND: {} differences, {} disks not reached, {degraded} chunks degraded, {lost} lost{damage}{trees}\n\n",
             report.differences, report.disks_unchecked
         )
     };

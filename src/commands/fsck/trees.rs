@@ -71,7 +71,7 @@ async fn check(platform: &Platform, admin: &Admin, bucket: &str) -> Result<TreeC
 }
 
 /// Repeats the request for a check until it is done.
-pub(super) async fn poll<T: Default>(
+pub async fn poll<T: Default>(
     platform: &Platform,
     ask: impl AsyncFn() -> Result<T, Failure>,
     is_done: fn(&T) -> bool,

@@ -138,6 +138,17 @@ pub enum VolumeCommand {
         #[command(flatten)]
         change: ChangeArgs,
     },
+    /// Make all of a detached volume readable again: blocks whose bytes are lost become zeros, and those that a lost record may
+    /// have changed read as they were before it; `bixi damage` lists them
+    AcceptLoss {
+        /// The volume
+        name: String,
+        /// Confirm that the damaged blocks are given up
+        #[arg(long)]
+        yes: bool,
+        #[command(flatten)]
+        change: ChangeArgs,
+    },
     /// Create a writable clone of a snapshot
     Clone {
         /// The source snapshot

@@ -27,6 +27,7 @@ use serde::de::DeserializeOwned;
 use types::size::{format_size, parse_size};
 
 use self::flags::VolumeCommand;
+use super::damage;
 
 pub async fn run(platform: Platform, command: VolumeCommand) -> Result<(), Failure> {
     match command {
@@ -101,6 +102,7 @@ pub async fn run(platform: Platform, command: VolumeCommand) -> Result<(), Failu
             let text = format!("volume {volume} to {name}");
             change_volume(&platform, &request, &checks, "rolled back", &text, &change).await.map(drop)
         }
+        VolumeCommand::AcceptLoss { name, yes, change } => damage::accept_loss(&platform, &name, yes, &change).await,
         VolumeCommand::Clone { from, name, change } => clone(&platform, &from, &name, 0, "", &change).await,
         VolumeCommand::Flatten { name, stop, change } => flatten(&platform, &name, stop, &change).await,
         VolumeCommand::Qos { name, iops, bandwidth, burst, change } => {

@@ -37,6 +37,7 @@ pub mod remotes;
 pub mod scale;
 pub mod scarcity;
 pub mod seals;
+pub mod sectors;
 pub mod seed;
 pub mod settle;
 pub mod shape;

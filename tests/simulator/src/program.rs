@@ -91,6 +91,9 @@ struct Args {
     /// Offer whole nodes up to ten times what their links or processors carry instead.
     #[arg(long)]
     busy: bool,
+    /// Damage one sector of a small store instead, also with one copy.
+    #[arg(long)]
+    sectors: bool,
     /// Run seeds of a model instead: `index`, a volume's index against a map; `tree`, a tree bucket against a
     /// plain tree; `versions`, flat buckets against plain lists of versions.
     #[arg(long, value_parser = ["index", "tree", "versions"])]
@@ -154,6 +157,7 @@ impl Args {
             cold: self.cold,
             space: self.space,
             busy: self.busy,
+            sectors: self.sectors,
         }
     }
 
@@ -174,6 +178,7 @@ impl Args {
             (self.cold, " COLD=1"),
             (self.space, " SPACE=1"),
             (self.busy, " BUSY=1"),
+            (self.sectors, " SECTORS=1"),
         ];
         workloads.into_iter().filter_map(|(is_on, variable)| is_on.then_some(variable)).collect()
     }
@@ -370,8 +375,9 @@ fn take(sum: &mut Sum, report: &Report) {
     sum.undecided += report.undecided;
     let is_short =
         report.virtual_seconds < 60.0 || report.operations < crate::checkers::OPERATIONS_MIN || report.faults < 1;
-    // A busy seed is measured by what its links carry.
-    sum.short += u64::from(is_short && !report.reached.contains_key(crate::busy::MARK));
+    // A busy seed is measured by what its links carry, and one with a damaged sector by that sector.
+    let is_measured_otherwise = [crate::busy::MARK, crate::sectors::MARK].iter().any(|mark| report.reached.contains_key(mark));
+    sum.short += u64::from(is_short && !is_measured_otherwise);
     for (name, count) in &report.reached {
         *sum.reached.entry(name).or_default() += count;
     }

@@ -69,6 +69,8 @@ pub struct Options {
     pub space: bool,
     /// Offer whole nodes more than their links or processors carry (`busy`) instead.
     pub busy: bool,
+    /// Damage one sector of a small store (`sectors`) instead.
+    pub sectors: bool,
 }
 
 impl Options {
@@ -114,6 +116,9 @@ impl Options {
 }
 
 pub fn run(seed: u64, options: &Options) -> Report {
+    if options.sectors {
+        return crate::sectors::run_seed(seed, options.trace_events);
+    }
     if let Some(shortage) = options.profile.and_then(Shortage::of_bug).or(options.busy.then(|| Shortage::of_seed(seed)))
     {
         return busy::run(seed, shortage, &options.injected, options.trace_events);

@@ -12,6 +12,7 @@ mod bucket_snapshots;
 mod buckets;
 mod classes;
 mod cluster;
+mod damage;
 mod disks;
 mod event_targets;
 mod exports;
@@ -148,6 +149,7 @@ impl AdminParts {
         platform.spawn_worker(self.credentials.clone());
         platform.spawn_worker(ReadinessWatch { meta: self.registries.meta().clone(), gateway: gateway.clone() });
         platform.spawn_worker(LedgerArchive::new(objects));
+        self.monitor.watch_damage(self.site.volumes.clone());
         let backups = BackupContext::new(&self.site, gateway.config.outbound_tls.clone());
         ::remotes::leasing::start(&backups, ::remotes::remote::times::RetryTimes::default());
         let console = Console::new(&gateway, console::FILES, self.s3_url());
@@ -156,6 +158,7 @@ impl AdminParts {
         let migrations = Rc::default();
         let cold_rates = Rc::default();
         let restorer = Rc::default();
+        let damage_searches = Rc::default();
         let log_readers = LogReaders::default();
         let last_reports = Rc::default();
         let dispatch: Dispatch = Box::new(move |Admitted { route, parameters, caller, peer, headers }, body| {
@@ -165,6 +168,7 @@ impl AdminParts {
                 migrations: Rc::clone(&migrations),
                 cold_rates: Rc::clone(&cold_rates),
                 restorer: Rc::clone(&restorer),
+                damage_searches: Rc::clone(&damage_searches),
                 log_readers: log_readers.clone(),
                 last_reports: Rc::clone(&last_reports),
                 route,
@@ -194,8 +198,9 @@ impl AdminParts {
         let stores = self.stores.clone();
         let gateway = Some(self.gateway.clone());
         let volumes = Some(self.registries.clone());
+        let monitor = Some(Rc::clone(&self.monitor));
         let parts =
-            ServerParts { admin, stores, gateway, volumes, cold: Some(self.cold.clone()), ..ServerParts::default() };
+            ServerParts { admin, stores, gateway, volumes, monitor, cold: Some(self.cold.clone()), ..ServerParts::default() };
         self.gateway.platform.spawn_worker(Reporter::of_server(self.registries.meta(), parts));
     }
 
@@ -213,6 +218,7 @@ struct AdminCall {
     migrations: Rc<MigrationJobs>,
     cold_rates: Rc<observed_rates::ObservedRates>,
     restorer: Rc<TreeRestorer>,
+    damage_searches: Rc<damage::DamageSearches>,
     log_readers: LogReaders,
     /// What each of the other reactors reported last.
     last_reports: Rc<RefCell<BTreeMap<usize, ReactorReport>>>,

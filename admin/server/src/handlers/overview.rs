@@ -36,8 +36,8 @@ const CHANGES: [(&str, &str, &str); 17] = [
 
 impl Handle<GetOverview> for AdminCall {
     async fn handle(&self, _: GetOverview) -> ApiResult<Overview> {
-        let assessor = self.parts.monitor.current().await.borrow();
-        let mut overview = assessor.overview(self.now_ms());
+        let mut overview = self.parts.monitor.overview().await;
+        let assessor = self.parts.monitor.last().await.borrow();
         overview.headline = (!assessor.is_stale()).then(|| self.headline(assessor.survey()));
         if !self.caller.is_root {
             overview.site = None;

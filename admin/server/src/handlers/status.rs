@@ -5,7 +5,7 @@ use admin_api::error::ApiResult;
 use admin_api::metadata::MetadataBackup;
 use admin_api::routes::Handle;
 use admin_api::status::{
-    ChunkCounts, DrainProgress, FailureDomains, FaultTolerance, FeatureLevels, GetStatus, MetadataStatus, RebuildRate,
+    ChunkCounts, DrainProgress, FailureDomains, FaultTolerance, FeatureLevels, GetStatus, MetadataStatus, PeriodicCheck, RebuildRate,
     RepairProgress, Status,
 };
 use crypto::hash::hex_encode;
@@ -68,12 +68,15 @@ impl AdminCall {
                 co_located: view.crowded,
                 degraded: view.degraded,
                 lost: view.lost,
+                damaged: view.damaged,
+                doubtful_volumes: view.doubtful_volumes,
                 unknown: view.unknown.unwrap_or(0),
                 survives_losses: has_chunks.then_some(view.survives.into()),
                 age_seconds: view.counted_age_ms / 1000,
                 counting: view.is_counting,
             }),
             repair: repair_progress(view),
+            checks: survey.health.checks.iter().filter(|_| self.caller.is_root).map(describe_check).collect(),
             drain: drain_progress(&disks, view),
             survives: survives.map(|survives| FaultTolerance { disks: survives.disks, nodes: survives.nodes }),
             spread: Some(FailureDomains {
@@ -128,6 +131,16 @@ fn describe_backup(backup: &BackupProgress) -> MetadataBackup {
         complete: backup.is_complete,
         behind_seconds: backup.behind_ms / 1000,
         waited_for: backup.is_waited_for,
+    }
+}
+
+fn describe_check(check: &proto::query::health::PeriodicCheck) -> PeriodicCheck {
+    PeriodicCheck {
+        name: check.name.clone(),
+        disk: check.disk,
+        period_seconds: check.period_ms / 1000,
+        ended_seconds_ago: check.ended_ago_ms.map(|ago_ms| ago_ms / 1000),
+        overdue: check.is_overdue,
     }
 }
 

@@ -1,6 +1,7 @@
 //! What needs attention. Each code has three sentences, `finding.CODE.{title,cause,remedy}`, an alert rule in
 //! deploy/monitoring and a page in docs/runbooks.
 
+mod damage;
 mod sick_parts;
 
 use std::collections::BTreeMap;
@@ -14,15 +15,17 @@ use proto::query::DiskEntry;
 use proto::query::health::ServerReport;
 use proto::rows::DiskState;
 
+pub(super) use self::damage::of_replica;
 use super::capacity::{self, CapacityHistory};
 use super::inventory::Inventory;
-use super::survey::Survey;
+use super::survey::{Survey, Voter};
 use super::units::DAY_MS;
 use super::{remotes, safety, second_site};
 
-pub const CODES: [&str; 37] = [
+pub const CODES: [&str; 40] = [
     "no_quorum",
     "data_unreadable",
+    "data_damaged",
     "read_only",
     "no_room_to_rebuild",
     "one_copy",
@@ -35,6 +38,7 @@ pub const CODES: [&str; 37] = [
     "link_slow",
     "link_cut",
     "class_slow",
+    "replica_damaged",
     "replica_lagging",
     "backup_behind",
     "no_metadata_backup",
@@ -53,6 +57,7 @@ pub const CODES: [&str; 37] = [
     "cache_failing",
     "event_target_down",
     "worker_failing",
+    "check_overdue",
     "counter_wrong",
     "changes_saved",
     "clock_drift",
@@ -94,6 +99,8 @@ impl Evidence<'_> {
     /// Returns all findings, the most severe first.
     pub(super) fn findings(&self) -> Vec<Finding> {
         let mut all = self.of_data();
+        all.extend(damage::of_data(&self.survey.status));
+        all.extend(self.stopped_replicas());
         all.extend(self.one_copy());
         all.extend(self.machines_down());
         all.extend(self.survey.disks.iter().filter_map(|entry| self.dead_disk(entry)));
@@ -111,6 +118,7 @@ impl Evidence<'_> {
         all.extend(self.survey.health.servers.iter().filter_map(failing_cache));
         all.extend(event_targets_down(&self.survey.health.servers));
         all.extend(self.survey.health.servers.iter().filter_map(failing_worker));
+        all.extend(self.overdue_checks());
         all.extend(self.wrong_counter());
         all.extend(self.saved_changes());
         all.extend(self.drifting_clocks());
@@ -213,10 +221,12 @@ impl Evidence<'_> {
         })
     }
 
-    /// Reports replicas that lag although their machine answers. A machine that is off has its own finding.
+    /// Reports replicas that lag although their machine answers. A machine that is off has its own finding, and so has a
+    /// replica that has stopped.
     fn lagging_replicas(&self) -> impl Iterator<Item = Finding> {
         let lagging = self.survey.voters.iter().filter(|voter| voter.progress.lag_ms >= LAG_MAX_MS);
-        lagging.filter(|voter| self.survey.machines[&voter.machine]).map(|voter| {
+        let runs = |voter: &&Voter| self.survey.machines[&voter.machine] && !self.has_stopped_replica(&voter.machine);
+        lagging.filter(runs).map(|voter| {
             let machine = &voter.machine;
             let changes = voter.progress.entries_behind;
             let cause = sentence!("finding.replica_lagging.cause", machine = machine, changes = changes);

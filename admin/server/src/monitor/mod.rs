@@ -34,6 +34,11 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
+use admin_api::overview::Overview;
+use client::damage::DamageWatch;
+use client::volume::VolumeContext;
+use proto::level;
+use proto::query::health::StoppedReplica;
 use client::meta::{MetaClient, MetaError};
 use futures_util::future::{Either, select};
 use platform::clock::Instant;
@@ -74,11 +79,13 @@ pub struct Monitor {
     observing: Mutex<()>,
     /// When the last observation for a request began. Requests that came before share it.
     observed: Cell<Instant>,
+    /// Lists the replicas of this process that have stopped.
+    stopped_replicas: Box<dyn Fn() -> Vec<StoppedReplica>>,
 }
 
 impl Monitor {
     /// Starts its worker. `directories` lists where the history may be kept.
-    pub fn start(meta: &MetaClient, directories: impl Fn() -> Vec<Disk> + 'static) -> Rc<Monitor> {
+    pub fn start(meta: &MetaClient, directories: impl Fn() -> Vec<Disk> + 'static, stopped_replicas: impl Fn() -> Vec<StoppedReplica> + 'static) -> Rc<Monitor> {
         let platform = meta.platform();
         let monitor = Rc::new(Monitor {
             meta: meta.clone(),
@@ -86,9 +93,48 @@ impl Monitor {
             assessor: OnceCell::new(),
             observing: Mutex::new(()),
             observed: Cell::new(Instant(0)),
+            stopped_replicas: Box::new(stopped_replicas),
         });
         platform.spawn_worker(Watch { monitor: Rc::clone(&monitor), saved: platform.clock().now() });
         monitor
+    }
+
+    /// Starts the worker that finds out whether lost bytes are still needed. It works on the first server that reports.
+    pub fn watch_damage(self: &Rc<Self>, volumes: VolumeContext) {
+        let monitor = Rc::clone(self);
+        let is_due = async move || {
+            let assessor = monitor.last().await.borrow();
+            let Survey { status, health, .. } = assessor.survey();
+            let able = health.servers.iter().filter(|server| !server.admin.is_empty());
+            let first = able.filter(|server| server.level >= level::BOUNDED_DAMAGE).map(|server| &server.node).min();
+            !assessor.is_stale() && status.has_damaged_data() && first.is_none_or(|first| first == monitor.meta.name())
+        };
+        self.meta.platform().spawn_worker(DamageWatch::new(volumes, is_due));
+    }
+
+    fn stopped_replicas(&self) -> Vec<StoppedReplica> {
+        (self.stopped_replicas)()
+    }
+
+    /// The overview after a new observation. Without a leader nobody collects reports, so the machines are asked one by one
+    /// whether their replicas have stopped.
+    pub async fn overview(&self) -> Overview {
+        let assessor = self.current().await;
+        let mut overview = assessor.borrow().overview(self.meta.platform().clock().unix_ms());
+        if overview.stale_since_ms.is_none() {
+            return overview;
+        }
+        let voters = assessor.borrow().survey().voters.clone();
+        let mut stopped = roll_call::stopped_replicas(&self.meta, &voters).await;
+        stopped.extend(self.stopped_replicas().into_iter().map(|replica| (self.meta.name().to_owned(), replica)));
+        overview.findings.retain(|found| found.code != "replica_damaged");
+        let found = Vec::from_iter(stopped.iter().map(|(machine, one)| findings::of_replica(machine, one, false)));
+        if let Some(first) = found.first() {
+            overview.safe.details = vec![first.cause.clone(), first.remedy.clone()];
+        }
+        let after_outage = overview.findings.len().min(1);
+        overview.findings.splice(after_outage..after_outage, found);
+        overview
     }
 
     /// The assessor as of the last observation.

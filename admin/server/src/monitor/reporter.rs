@@ -45,6 +45,8 @@ pub struct ServerParts {
     pub gateway: Option<Rc<Gateway>>,
     pub volumes: Option<Registries>,
     pub cold: Option<ColdService>,
+    /// Knows which replicas of this process have stopped.
+    pub monitor: Option<Rc<super::Monitor>>,
 }
 
 /// The worker that sends health reports.
@@ -83,7 +85,7 @@ impl Reporter {
         let unsealed = OptionFuture::from(volumes.as_ref().map(Registries::unsealed_bytes));
         let (statuses, unsealed_bytes) = join(stores.statuses(self.meta.platform()), unsealed).await;
         let stores = self.store_reports(statuses).await;
-        let ServerParts { address, admin, gateway, cold, .. } = self.server.as_ref()?;
+        let ServerParts { address, admin, gateway, cold, monitor, .. } = self.server.as_ref()?;
         let [node_certificate_s, authority_certificate_s] = self.meta.peers().tls().map_or([0; 2], MutualTls::expiry_s);
         Some(ServerReport {
             node: self.meta.name().to_owned(),
@@ -101,7 +103,7 @@ impl Reporter {
             used_keys: gateway.iter().flat_map(|s3| s3.directory.take_used_account_keys()).collect(),
             unsealed_volume_bytes: unsealed_bytes.unwrap_or(0),
             cold_node: cold.as_ref().map(ColdService::report),
-            stopped_replicas: Vec::new(),
+            stopped_replicas: monitor.iter().flat_map(|monitor| monitor.stopped_replicas()).collect(),
             failing_worker: longest_failing_worker(self.meta.platform()),
         })
     }

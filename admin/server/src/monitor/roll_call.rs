@@ -9,9 +9,12 @@ use admin_api::overview::Level;
 use bytes::Bytes;
 use client::meta::MetaClient;
 use futures_util::stream::{self, StreamExt as _};
-use proto::service::Request;
-use rpc::call::CallError;
+use proto::query::health::StoppedReplica;
+use proto::service::{Answer, Request};
+use rpc::call::{CallError, Reply};
 use types::ids::StoreId;
+
+use super::survey::Voter;
 
 const TIMEOUT: Duration = Duration::from_secs(1);
 const ASKED_AT_ONCE: usize = 256;
@@ -28,6 +31,24 @@ pub async fn correct(meta: &MetaClient, machines: &mut [Machine]) {
         }
     };
     stream::iter(machines).for_each_concurrent(ASKED_AT_ONCE, ask).await;
+}
+
+/// The stopped replicas of the other machines that have a voter and answer, each with the name of its machine.
+pub(super) async fn stopped_replicas(meta: &MetaClient, voters: &[Voter]) -> Vec<(String, StoppedReplica)> {
+    let peers = meta.peers();
+    let others = voters.iter().filter(|voter| voter.machine != meta.name());
+    let addresses = std::collections::BTreeMap::from_iter(others.map(|voter| (&voter.machine, &voter.progress.address)));
+    let ask = async |(machine, address): (&String, &String)| {
+        let request = Request::StoppedReplicas(Default::default());
+        let node = rpc::peers::split_address(address).0;
+        match peers.call(node, StoreId(0), peers.new_request(), request, Bytes::new(), TIMEOUT).await {
+            Ok(Reply { answer: Answer::StoppedReplicas(stopped), .. }) => {
+                stopped.replicas.into_iter().map(|replica| (machine.clone(), replica)).collect()
+            }
+            _ => Vec::new(),
+        }
+    };
+    futures_util::future::join_all(addresses.into_iter().map(ask)).await.concat()
 }
 
 /// Whether a machine responds to a request; a refusal counts as a response. Merely connecting would prove nothing,

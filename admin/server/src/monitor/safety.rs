@@ -64,6 +64,9 @@ fn judge(survey: &Survey, safety: &Safety, rebuild: Option<&Work>) -> Verdict {
         return Verdict::new(Level::Trouble, sentence!("safe.unreadable", share = share_unreadable(survey)))
             .with([sentence!("finding.data_unreadable.remedy")]);
     }
+    if survey.status.has_damaged_data() {
+        return Verdict::new(Level::Trouble, sentence!("safe.damaged")).with([sentence!("finding.data_damaged.remedy")]);
+    }
     if let Some(uncertainty) = Uncertainty::of(survey) {
         return uncertainty.answer(survey);
     }

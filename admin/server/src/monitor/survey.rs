@@ -27,6 +27,7 @@ pub struct Survey {
     stores: BTreeMap<u64, StoreReport>,
 }
 
+#[derive(Clone)]
 pub struct Voter {
     /// Its machine, or its address if that is unknown.
     pub machine: String,

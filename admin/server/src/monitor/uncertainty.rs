@@ -39,7 +39,7 @@ impl Uncertainty {
     pub(super) fn hides(self, finding: &Finding) -> bool {
         match self {
             Uncertainty::Heartbeats => finding.code != "no_quorum",
-            Uncertainty::Counting => finding.code == "data_unreadable",
+            Uncertainty::Counting => ["data_unreadable", "data_damaged"].contains(&finding.code.as_str()),
             Uncertainty::Starting | Uncertainty::Stalled => false,
         }
     }

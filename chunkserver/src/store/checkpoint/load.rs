@@ -107,7 +107,12 @@ impl Loader<'_> {
     }
 
     async fn load_single_file(&self) -> Result<StartingPoint, DiskError> {
-        let Some(bytes) = self.disk.read_file(CHECKPOINT).await? else { return Ok(StartingPoint::default()) };
+        let bytes = match self.disk.read_file(CHECKPOINT).await {
+            Ok(Some(bytes)) => bytes,
+            Ok(None) => return Ok(StartingPoint::default()),
+            Err(error) if error.is_unreadable() => return Ok(self.after_damage(&error.into())),
+            Err(error) => return Err(error),
+        };
         (self.progress)();
         let checkpoint = match self.platform.blocking_pool().run(move || Checkpoint::decode_file(&bytes)).await {
             Ok(checkpoint) => checkpoint,

@@ -45,7 +45,7 @@ impl FileWindow {
             }
             let start = offset - offset % BLOCK as u64;
             let end = offset.saturating_add(len.max(self.read_ahead)).min(file_len).next_multiple_of(BLOCK as u64);
-            self.bytes = self.file.read_at(start, (end - start) as usize).await?;
+            self.bytes = self.file.read_around_damage(start, (end - start) as usize).await?;
             (self.start, self.reads) = (start, self.reads + 1);
         }
         let rest = self.bytes.get((offset - self.start) as usize..).unwrap_or_default();

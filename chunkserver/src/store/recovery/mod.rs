@@ -1,5 +1,6 @@
-//! Opening a store: its checkpoint, the slots taken since (`scan`), and the tail of every unsealed shard (`tail`).
+//! Opening a store: its checkpoint, the slots taken since (`first_records`, `scan`), and the tail of every unsealed shard (`tail`).
 
+mod first_records;
 mod scan;
 pub mod tail;
 
@@ -70,6 +71,7 @@ impl Store {
         let (state, orphans) = recover_table(&platform, &reader, &config, &mut start).await.map_err(Rc::new)?;
         let store = Store(Rc::new(OpenStore {
             orphans_ms: start.orphans_ms,
+            orphans_matter_until: super::orphans_matter_until(start.orphans_ms, platform.clock()),
             platform,
             disk,
             data,
@@ -101,7 +103,9 @@ impl Store {
         // again.
         for slot in orphans {
             let data = &store.0.data;
-            data.write_at(data.slot_start(slot), vec![Buffer::zeros(BLOCK)]).await.map_err(Rc::new)?;
+            if let Err(error) = data.write_at(data.slot_start(slot), vec![Buffer::zeros(BLOCK)]).await {
+                tracing::warn!(store = %id, slot, %error, "the damaged first block of a free slot cannot be written");
+            }
         }
         // The maintenance worker tries again, and reports a failure.
         _ = store.fill_reserve().await;
@@ -144,8 +148,9 @@ async fn recover_table(
     start: &mut StartingPoint,
 ) -> Result<(ShardTable, Vec<u64>), DiskError> {
     let count = reader.data.slot_count().await?;
+    let ranges = reader.data.written(reader.progress).await?;
     let Recovered { mut shards, used, next_sequence, mut orphans, with_holes } =
-        scan::recover(reader, start, count).await?;
+        scan::recover(reader, start, count, &ranges).await?;
     if !orphans.is_empty() {
         tracing::warn!(store = %reader.store, slots = ?orphans, "slots begin with damaged records of unknown shards");
         shards.all_open_mut().for_each(|shard| (shard.cut, shard.broken) = (true, true));
@@ -156,7 +161,6 @@ async fn recover_table(
         shards.all_open_mut().for_each(|shard| shard.epoch = Epoch(1));
     }
     // Punched or never written slots still need space from the file system, which others may have used up since.
-    let ranges = reader.data.written(reader.progress).await?;
     let size = config.slot_size;
     let classify = move || {
         let written = |slot: u64| Written::of(&ranges, (slot * size).max(BLOCK as u64), (slot + 1) * size);

@@ -1,28 +1,23 @@
-//! Brings a checkpoint up to date: finds the slots that were taken since by their first records, and has the tail of
-//! each unsealed shard read. A slot whose first record is damaged is known by a later one.
+//! Brings a checkpoint up to date: gives its shards the slots that were taken since, and has the tail of each unsealed shard read.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::ops::Range;
 
-use futures_util::stream::{self, FuturesUnordered, StreamExt};
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use platform::disk::DiskError;
 use platform::tasks::yield_now;
-use proto::disk::record::{BLOCK, RecordHeader};
-use types::ids::{Epoch, PlacementId};
+use types::ids::PlacementId;
 
+use super::first_records::{Adopted, AdoptedSlots, FirstRecords, Fillers};
 use super::tail::{self, SlotReader};
 use crate::store::checkpoint::load::{Source, StartingPoint};
-use crate::store::shard::{Shard, ShardKey};
+use crate::store::shard::Shard;
 use crate::store::shards::Shards;
 use crate::store::slots::set::SlotSet;
 
 /// Shards whose tails are read at once.
 const SHARDS_AT_ONCE: usize = 8;
-/// First records of slots read at once.
-const SLOTS_AT_ONCE: usize = 32;
-/// So many slots with a damaged first record are searched for a later one. The data file of another store has no other slots,
-/// and a start must not read all of it.
-const SEARCHES_MAX: usize = 256;
 /// Shards handled before other tasks get their turn.
 const STEP: usize = 256;
 
@@ -38,47 +33,23 @@ pub(super) struct Recovered {
     pub(super) with_holes: Vec<PlacementId>,
 }
 
-/// A slot that was taken after the checkpoint, and what its records say.
-struct Adopted {
-    slot: u64,
-    sequence: u64,
-    /// Which slot of its shard.
-    index: u32,
-}
-
-/// The slots that one shard has taken after the checkpoint.
-struct AdoptedSlots {
-    key: ShardKey,
-    /// The epoch in the first record of one of these slots.
-    epoch: Epoch,
-    slots: Vec<Adopted>,
-}
-
-/// What recovery has found in the first record of each slot that it read.
-#[derive(Default)]
-struct FirstRecords {
-    adopted: BTreeMap<PlacementId, AdoptedSlots>,
-    next_sequence: u64,
-    orphans: Vec<u64>,
-    /// Slots whose first record is damaged, and which a later record has given to a shard.
-    damaged: BTreeSet<u64>,
-}
-
 /// Takes the shards out of `start`, and adds the tombstones that it finds to its deletions. The data files have
-/// `slot_count` slots.
+/// `slot_count` slots, and take space in the `written` ranges.
 pub(super) async fn recover(
     reader: &SlotReader<'_>,
     start: &mut StartingPoint,
     slot_count: u64,
+    written: &[Range<u64>],
 ) -> Result<Recovered, DiskError> {
-    let FirstRecords { mut adopted, next_sequence, orphans, damaged } = match &start.source {
+    let sequence_min = start.next_slot_sequence;
+    let FirstRecords { mut adopted, mut fillers, orphans, damaged } = match &start.source {
         Source::Journal { named_slots, .. } => {
             let slots = named_slots.iter().copied().filter(|slot| *slot < slot_count);
-            first_records(reader, slots, start.next_slot_sequence).await?
+            FirstRecords::of_named(reader, slots, sequence_min, written).await?
         }
         Source::SingleFile | Source::DamagedJournal => {
             let unknown = slots_outside(&start.unverified, slot_count).await;
-            first_records(reader, unknown.iter(), start.next_slot_sequence).await?
+            FirstRecords::of_all(reader, unknown.iter(), sequence_min).await?
         }
     };
     let mut shards = std::mem::take(&mut start.sealed);
@@ -87,7 +58,7 @@ pub(super) async fn recover(
     let mut with_holes = Vec::new();
     loop {
         while recovering.len() < SHARDS_AT_ONCE
-            && let Some((mut shard, gap)) = next_to_read(&mut known, &mut adopted, &shards)
+            && let Some((mut shard, gap)) = next_to_read(&mut known, &mut adopted, &mut fillers, &shards)
         {
             recovering.push(async move { tail::recover(reader, &mut shard, gap).await.map(|alive| (alive, shard)) });
         }
@@ -103,6 +74,7 @@ pub(super) async fn recover(
             start.deleted.insert(shard.placement);
         }
     }
+    let next_sequence = fillers.next_sequence;
     Ok(Recovered { used: slots_of(&shards).await, shards, next_sequence, orphans, with_holes })
 }
 
@@ -111,16 +83,17 @@ pub(super) async fn recover(
 fn next_to_read(
     known: &mut impl Iterator<Item = Shard>,
     adopted: &mut BTreeMap<PlacementId, AdoptedSlots>,
+    fillers: &mut Fillers,
     shards: &Shards,
 ) -> Option<(Shard, bool)> {
     if let Some(mut shard) = known.next() {
         let slots = adopted.remove(&shard.placement).map(|found| found.slots).unwrap_or_default();
-        let gap = adopt(&mut shard, slots);
+        let gap = adopt(&mut shard, slots, fillers);
         return Some((shard, gap));
     }
     while let Some((placement, AdoptedSlots { key, epoch, slots })) = adopted.pop_first() {
         let mut shard = Shard::new(key.chunk, placement, key.index, epoch);
-        let gap = adopt(&mut shard, slots);
+        let gap = adopt(&mut shard, slots, fillers);
         // Ignore leftover slots of a deleted shard whose first slot was reused.
         if !shard.slots.is_empty() && shards.sealed(placement).is_none() {
             return Some((shard, gap));
@@ -129,61 +102,10 @@ fn next_to_read(
     None
 }
 
-/// Reads the first block of `slots`. Records with a sequence below `sequence_min` are old content.
-async fn first_records(
-    reader: &SlotReader<'_>,
-    slots: impl Iterator<Item = u64>,
-    sequence_min: u64,
-) -> Result<FirstRecords, DiskError> {
-    let mut found = FirstRecords { next_sequence: sequence_min, ..FirstRecords::default() };
-    let read = |slot| async move { reader.read(reader.data.slot_start(slot), BLOCK).await.map(|block| (slot, block)) };
-    let mut blocks = stream::iter(slots.map(read)).buffer_unordered(SLOTS_AT_ONCE);
-    let mut searches = 0;
-    while let Some(read) = blocks.next().await {
-        let (slot, block) = read?;
-        match RecordHeader::decode_name(&block, reader.store) {
-            Ok(header) if header.slot_sequence >= sequence_min => found.add(slot, &header),
-            // A slot that was freed begins with a record of the shard that last used it, and a slot that was never used
-            // begins with zeros.
-            Ok(_) => {}
-            Err(_) if block.iter().all(|byte| *byte == 0) => {}
-            Err(_) if searches == SEARCHES_MAX => found.orphans.push(slot),
-            Err(_) => {
-                searches += 1;
-                // A slot that cannot be read to its end must not keep the store from opening.
-                let later = tail::newest_header(reader, slot).await.unwrap_or(None);
-                found.add_damaged(slot, &block, later.filter(|header| header.slot_sequence >= sequence_min));
-            }
-        }
-    }
-    Ok(found)
-}
-
-impl FirstRecords {
-    fn add(&mut self, slot: u64, header: &RecordHeader) {
-        self.next_sequence = self.next_sequence.max(header.slot_sequence + 1);
-        let key = ShardKey { chunk: header.chunk, placement: header.placement, index: header.shard };
-        let of_shard = AdoptedSlots { key, epoch: header.epoch, slots: Vec::new() };
-        let adopted = Adopted { slot, sequence: header.slot_sequence, index: header.slot_index };
-        self.adopted.entry(header.placement).or_insert(of_shard).slots.push(adopted);
-    }
-
-    /// Gives a slot whose `first` block is damaged to the shard of a `later` record. Unless the two agree, the first record may
-    /// have been the only one of another shard, which had taken the slot since.
-    fn add_damaged(&mut self, slot: u64, first: &[u8], later: Option<RecordHeader>) {
-        if !later.as_ref().is_some_and(|later| RecordHeader::resembles(first, later.placement, later.slot_sequence)) {
-            self.orphans.push(slot);
-        }
-        if let Some(later) = later {
-            self.add(slot, &later);
-            self.damaged.insert(slot);
-        }
-    }
-}
-
 /// Adds slots found on the disk to a shard, in order. Of two with the same index the later one counts: the earlier was
-/// abandoned when its first write failed. Returns `true` if the shard is cut at a slot that is missing.
-fn adopt(shard: &mut Shard, mut found: Vec<Adopted>) -> bool {
+/// abandoned when its first write failed. A free slot takes the place of one that is missing, because a record behind it may show
+/// that the gap is rot. Returns `true` if there is none, so that the shard is cut there.
+fn adopt(shard: &mut Shard, mut found: Vec<Adopted>, fillers: &mut Fillers) -> bool {
     if shard.sealed {
         return false;
     }
@@ -197,6 +119,7 @@ fn adopt(shard: &mut Shard, mut found: Vec<Adopted>) -> bool {
         if index < shard.slots.len() && index >= shard.slots_with_durable_records() {
             shard.slots.truncate(index);
         }
+        shard.slots.extend(fillers.take(index.saturating_sub(shard.slots.len())));
         if index == shard.slots.len() {
             shard.slots.push((slot, sequence));
         } else if index > shard.slots.len() {

@@ -4,12 +4,15 @@
 //! other bad record ends the shard, which then reports its length as a lower bound and takes no appends until it is
 //! fenced. The simulator's model `torn_or_rot` checks this rule.
 //!
+//! A sector that cannot be read counts as a bad record, since it may have been the header of one.
+//!
 //! The records that are cut off stay in their slots. They may have been acknowledged and have rotted since, so their intact
 //! blocks can be read until the shard is sealed.
 
 use futures_util::{StreamExt, stream};
 use platform::buffer::Buffer;
 use platform::disk::DiskError;
+use platform::disk::bad_sectors::is_bad_block;
 use proto::disk::packed::RecordRef;
 use proto::disk::record::{BLOCK, RecordHeader, RecordKind, is_inline, payload_start, record_len, verify_blocks};
 use types::ids::{Epoch, PlacementId, StoreId};
@@ -89,12 +92,12 @@ pub async fn records_from(
     Ok(records)
 }
 
-/// An intact header of the latest use of a slot, which has the highest sequence.
+/// An intact header of the latest use of a slot, which has the highest sequence. The first block is left out.
 pub(super) async fn newest_header(reader: &SlotReader<'_>, slot: u64) -> Result<Option<RecordHeader>, DiskError> {
     let mut window = Window::new(reader, (slot + 1) * reader.slot_size);
     window.step = WINDOW_BEYOND;
     let mut newest = None;
-    for position in (reader.data.slot_start(slot)..window.end).step_by(BLOCK) {
+    for position in (reader.data.slot_start(slot)..window.end).step_by(BLOCK).skip(1) {
         let header = RecordHeader::decode_name(window.block(position).await?, reader.store).ok();
         newest = header.into_iter().chain(newest).max_by_key(|header: &RecordHeader| header.slot_sequence);
     }
@@ -140,17 +143,20 @@ async fn scan(reader: &SlotReader<'_>, tail: &mut Tail<'_>) -> Result<bool, Disk
         while position < window.end {
             let block = window.block(position).await?;
             let Some(header) = reader.header_in(block, tail.shard.placement, sequence) else {
-                tail.bad |= RecordHeader::resembles(block, tail.shard.placement, sequence);
+                tail.bad |= RecordHeader::resembles(block, tail.shard.placement, sequence) || is_bad_block(block);
+                tail.skipped += BLOCK as u64;
                 position += BLOCK as u64;
                 window.step = WINDOW_BEYOND;
                 continue;
             };
             let len = record_len(header.payload_len as usize) as u64;
             if !tail.take(header, position) {
+                tail.skipped += BLOCK as u64;
                 position += BLOCK as u64;
                 continue;
             }
             window.step = WINDOW;
+            tail.skipped = 0;
             position += len;
             tail.shard.durable_tail = (index, position);
             if tail.shard.sealed {
@@ -196,7 +202,7 @@ async fn settle(reader: &SlotReader<'_>, mut tail: Tail<'_>) -> Result<(), DiskE
     Ok(())
 }
 
-async fn payload_is_good(reader: &SlotReader<'_>, record: RecordRef) -> Result<bool, DiskError> {
+pub(super) async fn payload_is_good(reader: &SlotReader<'_>, record: RecordRef) -> Result<bool, DiskError> {
     let len = record.len as usize;
     let bytes = reader.read(record.position, record_len(len)).await?;
     if bytes.len() < record_len(len) {
@@ -252,6 +258,8 @@ struct Tail<'a> {
     /// A record is bad, and no later durable mark covers it.
     bad: bool,
     rot: u64,
+    /// The bytes of the slots that were passed over since the last record.
+    skipped: u64,
     /// Injected bug: treats rot as a torn tail.
     cut_at_rot: bool,
 }
@@ -259,7 +267,7 @@ struct Tail<'a> {
 impl Tail<'_> {
     fn new(shard: &mut Shard, cut_at_rot: bool) -> Tail<'_> {
         let len = shard.durable_len();
-        Tail { shard, len, mark: len, found: Vec::new(), behind_gap: Vec::new(), bad: false, rot: 0, cut_at_rot }
+        Tail { shard, len, mark: len, found: Vec::new(), behind_gap: Vec::new(), bad: false, rot: 0, skipped: 0, cut_at_rot }
     }
 
     /// Adds a valid record. Returns `false` if it does not continue the shard, as with leftovers of a failed write.
@@ -267,6 +275,11 @@ impl Tail<'_> {
         let record = RecordRef { offset: header.offset, position, len: header.payload_len };
         let is_data = header.kind == RecordKind::Data;
         if header.kind == RecordKind::Tombstone || is_data && header.offset < self.len {
+            return false;
+        }
+        if header.offset > self.len.saturating_add(self.skipped) {
+            // The missing records have no room before it, so this is a stray copy of a later header.
+            self.bad = true;
             return false;
         }
         if header.offset > self.len {

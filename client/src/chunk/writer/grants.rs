@@ -196,7 +196,7 @@ impl ChunkWriter {
                 Err(error) => Err(error),
             };
             let granted = match (&this.0.registration, granted) {
-                (Some((registration, _)), Ok(chunks)) => match registration(chunks.clone()).await {
+                (Some((registration, _)), Ok(chunks)) => match registration(chunks.clone(), pool.chunk_policy).await {
                     Ok(()) => Ok(chunks),
                     Err(error) => {
                         for entry in chunks {

@@ -79,7 +79,7 @@ impl ChunkWriter {
         let watch = &peers.watch();
         let is_of_guest = self.0.registration.is_some() && open.redundancy.needed() == 1;
         let class = is_of_guest.then_some(TrafficClass::VolumeWrites);
-        let options = CallOptions { request: peers.new_request(), watch: Some(watch), class, reserve };
+        let options = CallOptions { watch: Some(watch), class, reserve, ..peers.new_request().into() };
         let answers = &Answers::default();
         let calls = open.shards.iter().map(|shard| async move {
             let payload = &payloads[shard.index as usize];

@@ -1,7 +1,7 @@
 //! Reads through an index; shared by volumes and snapshots.
 
 use std::cell::RefCell;
-use std::ops::Deref;
+use std::ops::{Deref, Range};
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -10,9 +10,10 @@ use futures_util::future::try_join_all;
 use platform::buffer::Buffer;
 use proto::volume_index::{IndexPage, PageRow};
 use types::ids::ChunkId;
+use types::range_set::RangeSet;
 
 use super::read_plan::{ChunkRead, StoredRange, plan};
-use super::{Index, MappedRange};
+use super::{Index, MappedRange, stored};
 use crate::chunk::reader::{ChunkReader, READ_MAX, ReadError};
 use crate::volume::cipher::{Cipher, blocks};
 use crate::volume::error::VolumeError;
@@ -63,6 +64,10 @@ impl Mapped {
     async fn read_now(&self, start: u64, len: u64) -> Result<Bytes, ReadError> {
         let looked = self.lookup(start, len).await;
         let pieces = looked.map_err(|error| ReadError::TooFewShards(error.to_string()))?;
+        if let Some(doubtful) = self.index.borrow().doubtful().within(start..start + len).next() {
+            let why = format!("a lost record may have changed byte {}; see `bixi damage`", doubtful.start);
+            return Err(ReadError::TooFewShards(why));
+        }
         if let [MappedRange { at: Some((chunk, offset)), len, .. }] = pieces[..]
             && len <= READ_MAX
         {
@@ -104,14 +109,46 @@ impl Mapped {
 
     /// Runs the reads at once. Returns each piece with its bytes as they are stored, without decrypting them.
     pub(crate) async fn read_planned(&self, reads: &[ChunkRead]) -> Result<Vec<(StoredRange, Bytes)>, ReadError> {
-        let running = reads.iter().map(|read| self.reader.read_once(ChunkId(read.chunk), read.offset, read.len));
+        Ok(try_join_all(reads.iter().map(|read| self.read_together(read))).await?.concat())
+    }
+
+    async fn read_together(&self, read: &ChunkRead) -> Result<Vec<(StoredRange, Bytes)>, ReadError> {
+        let chunk = ChunkId(read.chunk);
+        match self.reader.read_once(chunk, read.offset, read.len).await {
+            Ok(bytes) => {
+                let slice = |piece: &StoredRange| bytes.slice((piece.offset - read.offset) as usize..).slice(..piece.len as usize);
+                Ok(read.pieces.iter().map(|piece| (*piece, slice(piece))).collect())
+            }
+            // The damage may lie between the pieces.
+            Err(ReadError::TooFewShards(_) | ReadError::Lost(..)) if read.pieces.len() > 1 => {
+                let alone = async |piece: &StoredRange| Ok((*piece, self.reader.read_once(chunk, piece.offset, piece.len).await?));
+                Box::pin(try_join_all(read.pieces.iter().map(alone))).await
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Like [`Mapped::lookup`], for those who copy only what holds data. Doubtful ranges count as data, so that their reads fail
+    /// instead of being skipped. Their location is none that can be read.
+    pub(crate) async fn allocation(&self, start: u64, len: u64) -> Result<Vec<MappedRange>, VolumeError> {
+        let pieces = self.lookup(start, len).await?;
+        let index = self.index.borrow();
+        if !index.doubtful().overlaps(start..start + len) {
+            return Ok(pieces);
+        }
         let mut found = Vec::new();
-        for (read, bytes) in reads.iter().zip(try_join_all(running).await?) {
-            for piece in &read.pieces {
-                let at = (piece.offset - read.offset) as usize;
-                found.push((*piece, bytes.slice(at..at + piece.len as usize)));
+        for piece in pieces {
+            let range = piece.start..piece.start + piece.len;
+            let part = |range: Range<u64>, at| MappedRange { start: range.start, len: range.end - range.start, at };
+            match piece.at {
+                Some(_) => found.push(piece),
+                None => {
+                    found.extend(index.doubtful().within(range.clone()).map(|range| part(range, Some((0, 0)))));
+                    found.extend(index.doubtful().gaps(range).into_iter().map(|range| part(range, None)));
+                }
             }
         }
+        found.sort_by_key(|piece| piece.start);
         Ok(found)
     }
 
@@ -127,7 +164,7 @@ impl Mapped {
         Ok(self.index.borrow().origins(start, len))
     }
 
-    /// The locations of the prefix of a range that `pages` index pages cover.
+    /// The [`Mapped::allocation`] of the prefix of a range that `pages` index pages cover.
     pub(crate) async fn lookup_prefix(
         &self,
         start: u64,
@@ -135,7 +172,7 @@ impl Mapped {
         pages: usize,
     ) -> Result<Vec<MappedRange>, VolumeError> {
         let len = self.index.borrow().reach(start, len, pages);
-        self.lookup(start, len).await
+        self.allocation(start, len).await
     }
 
     /// Loads the index pages of a range. They stay in memory at least until the caller's next await.
@@ -174,18 +211,26 @@ impl Mapped {
     }
 
     async fn fetch_page(&self, row: &PageRow) -> Result<(), VolumeError> {
-        let bytes = self.reader.read_once(ChunkId(row.chunk), row.offset.into(), row.len.max(1).into()).await;
-        let bytes = match bytes {
-            Ok(bytes) => bytes,
+        let page = match stored::read_page(&self.reader, row).await {
+            Ok(page) => page,
             // The page was rewritten meanwhile and its old chunk dropped; the caller looks it up again.
             Err(ReadError::Gone(_)) if self.index.borrow().stored_at(row.page).is_none_or(|now| now != *row) => {
                 return Ok(());
             }
             Err(error) => return Err(VolumeError::Unavailable(error.to_string())),
         };
-        let page: IndexPage = proto::decode(&bytes).map_err(|error| VolumeError::Damaged(error.to_string()))?;
-        let installed = self.index.borrow_mut().install(row, &page);
-        installed.map_err(|error| VolumeError::Damaged(error.to_string()))
+        install(&mut self.index.borrow_mut(), row, page)
+    }
+}
+
+/// Takes what [`stored::read_page`] has found.
+pub(crate) fn install(index: &mut Index, row: &PageRow, page: Option<Result<IndexPage, String>>) -> Result<(), VolumeError> {
+    match page.transpose().map_err(VolumeError::Damaged)? {
+        Some(page) => index.install(row, &page).map_err(|error| VolumeError::Damaged(error.to_string())),
+        None => {
+            index.lose_page(row);
+            Ok(())
+        }
     }
 }
 
@@ -264,6 +309,19 @@ pub(crate) async fn changes(
             pages -= 1;
         }
         at = upto;
+    }
+    let mut doubtful = RangeSet::default();
+    [older, newer].iter().for_each(|map| doubtful.extend(map.index.borrow().doubtful().within(start..at)));
+    if doubtful.is_empty() {
+        return Ok(found);
+    }
+    // What a lost record has written is in neither index.
+    doubtful.extend(found.drain(..).filter(|one| one.is_changed).map(|one| one.start..one.start + one.len));
+    let mut end = start;
+    for range in doubtful.iter().chain(std::iter::once(at..at)) {
+        push(&mut found, end, range.start - end, false);
+        push(&mut found, range.start, range.end - range.start, true);
+        end = range.end;
     }
     Ok(found)
 }

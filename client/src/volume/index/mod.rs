@@ -10,18 +10,25 @@
 //! The index can be frozen any number of times ([`Index::freeze`]): a checkpoint stores it as it was at the
 //! first of these moments, then at the next, whatever changes meanwhile.
 //!
+//! Ranges that a lost record may have changed are *doubtful* ([`Index::doubt`]). They keep their older extents, but must not be read
+//! until they are written again.
+//!
 //! Invariants: extents of a page are in order and do not overlap; the live bytes of each chunk are the sum of the
 //! extents that name it, whether their pages are in memory or not.
 
 pub(super) mod mapped;
 pub(super) mod read_plan;
+pub(super) mod stored;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use std::cell::Cell;
+use std::ops::Range;
 
+use proto::damage::Ranges;
 use proto::volume_index::{IndexPage, IndexRoot, LiveRow, PageRow};
 use thiserror::Error;
+use types::range_set::RangeSet;
 
 /// Bytes of the volume that a page maps.
 pub const PAGE_SPAN: u64 = 4 << 20;
@@ -32,6 +39,9 @@ const PAGE_EXTENTS_MAX: usize = 30_000;
 
 /// A page with more extents is stored without origins, which would not fit into a record.
 const PAGE_ORIGINS_MAX: usize = 12_000;
+
+/// With this many doubtful ranges, a write no longer splits one. It stays doubtful as a whole, so that the root stays small.
+const DOUBTFUL_RANGES_MAX: usize = 1 << 16;
 
 /// A range of a volume and its location.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -121,6 +131,8 @@ pub struct Index {
     extents_here: usize,
     /// The clock hand of [`Index::shrink`].
     hand: u64,
+    doubtful: RangeSet,
+    is_doubtful_changed: bool,
 }
 
 /// The state of the index at one frozen moment, kept until a checkpoint has stored it.
@@ -132,6 +144,7 @@ struct Frozen {
     /// Copies, as of that moment, of the pages to store that have changed since.
     early: BTreeMap<u64, Option<IndexPage>>,
     live: BTreeMap<u64, u64>,
+    doubtful: RangeSet,
 }
 
 /// A point in a volume's history, just after a record.
@@ -200,13 +213,51 @@ impl Index {
             }
         }
         index.live = root.live.iter().map(|row| (row.chunk, row.bytes)).collect();
+        index.doubtful = root.doubtful.as_ref().map(Ranges::set).unwrap_or_default();
         Ok(index)
+    }
+
+    pub fn doubtful(&self) -> &RangeSet {
+        &self.doubtful
+    }
+
+    pub fn doubt(&mut self, range: Range<u64>) {
+        self.doubtful.insert(range);
+        self.is_doubtful_changed = true;
+    }
+
+    /// Ends all doubt, and returns the ranges that it was about.
+    pub fn take_doubtful(&mut self) -> RangeSet {
+        self.is_doubtful_changed = true;
+        std::mem::take(&mut self.doubtful)
+    }
+
+    fn end_doubt(&mut self, start: u64, len: u64) {
+        if self.doubtful.is_empty() || !self.doubtful.overlaps(start..start + len) {
+            return;
+        }
+        let splits = start > 0 && self.doubtful.covers(start - 1..start + len + 1);
+        if !splits || self.doubtful.range_count() < DOUBTFUL_RANGES_MAX {
+            self.doubtful.remove(start..start + len);
+            self.is_doubtful_changed = true;
+        }
+    }
+
+    /// Replaces a page that is lost by an empty one, whose range is doubtful. The bytes that it has named stay counted as live.
+    pub fn lose_page(&mut self, from: &PageRow) {
+        if let Some(page) = self.pages.get_mut(&from.page).filter(|page| page.extents.is_none() && page.stored.as_ref() == Some(from)) {
+            page.extents = Some(Vec::new());
+            self.touch(from.page);
+            self.doubt(from.page * PAGE_SPAN..(from.page + 1) * PAGE_SPAN);
+        }
     }
 
     /// Remembers the index as it is now, to be stored.
     pub fn freeze(&mut self, moment: Moment) {
         let left = std::mem::take(&mut self.dirty);
-        self.frozen.push_back(Frozen { moment, left, early: BTreeMap::new(), live: self.live.clone() });
+        let doubtful = self.doubtful.clone();
+        self.is_doubtful_changed = false;
+        self.frozen.push_back(Frozen { moment, left, early: BTreeMap::new(), live: self.live.clone(), doubtful });
     }
 
     /// The first moment that is not stored yet: pages to store follow by [`Index::next_page`], then comes
@@ -252,7 +303,9 @@ impl Index {
     /// bytes it maps.
     pub fn root(&self) -> (IndexRoot, u64) {
         let live = self.frozen.front().map_or(&self.live, |frozen| &frozen.live);
+        let doubtful = self.frozen.front().map_or(&self.doubtful, |frozen| &frozen.doubtful);
         let root = IndexRoot {
+            doubtful: (!doubtful.is_empty()).then(|| doubtful.into()),
             pages: self.pages.values().filter_map(|page| page.stored).collect(),
             live: live.iter().map(|(chunk, bytes)| LiveRow { chunk: *chunk, bytes: *bytes }).collect(),
         };
@@ -401,6 +454,7 @@ impl Index {
     /// Maps the range to `offset` of `chunk`.
     pub fn set(&mut self, start: u64, len: u64, chunk: u64, offset: u64) {
         let mut offset = u32::try_from(offset).expect("a chunk has less than 4 GiB");
+        self.end_doubt(start, len);
         for (number, from, upto) in parts(start, len) {
             let new = Extent::new(from, upto - from, chunk, offset);
             self.exchange(number, from, upto, &[new]);
@@ -410,6 +464,7 @@ impl Index {
 
     /// The range reads as zeroes now.
     pub fn clear(&mut self, start: u64, len: u64) {
+        self.end_doubt(start, len);
         let Some((first, ..)) = parts(start, len).next() else { return };
         let last = (start + len - 1) / PAGE_SPAN;
         let there: Vec<u64> = self.pages.range(first..=last).map(|(number, _)| *number).collect();
@@ -538,7 +593,7 @@ impl Index {
     }
 
     pub fn is_stored(&self) -> bool {
-        self.dirty.is_empty() && self.frozen.is_empty()
+        self.dirty.is_empty() && self.frozen.is_empty() && !self.is_doubtful_changed
     }
 
     /// Records where a page was stored; `None` if it was empty.

@@ -201,7 +201,7 @@ fn moved_bytes_are_known_by_where_they_were_written() {
     index.freeze(Moment::default());
     let (_, page) = index.next_page().expect("page");
     let row = PageRow { page: 0, chunk: 9, offset: 0, len: 4 };
-    let mut back = Index::from_root(&IndexRoot { pages: vec![row], live: index.root().0.live }).expect("root");
+    let mut back = Index::from_root(&IndexRoot { pages: vec![row], ..index.root().0 }).expect("root");
     back.install(&row, &page.expect("not empty")).expect("page");
     assert_eq!(back.origins(0, 150), origins);
     index.set(0, 150, 3, 0);
@@ -237,7 +237,7 @@ fn page_stays_here_while_it_is_being_stored() {
 #[test]
 fn what_is_no_page_is_refused() {
     let row = PageRow { page: 0, chunk: 9, offset: 0, len: 4 };
-    let root = IndexRoot { pages: vec![row], live: vec![] };
+    let root = IndexRoot { pages: vec![row], ..IndexRoot::default() };
     let page = |starts: &[u32], lens: &[u32]| IndexPage {
         starts: starts.to_vec(),
         lens: lens.to_vec(),
@@ -257,7 +257,7 @@ fn what_is_no_page_is_refused() {
     ] {
         assert!(Index::from_root(&root).expect("root").install(&row, &bad).is_err(), "{bad:?}");
     }
-    assert!(Index::from_root(&IndexRoot { pages: vec![row, row], live: vec![] }).is_err());
+    assert!(Index::from_root(&IndexRoot { pages: vec![row, row], ..IndexRoot::default() }).is_err());
 }
 
 #[test]

@@ -18,10 +18,12 @@ use crate::volume::convert::{meta_error, note_fenced};
 use crate::volume::device::Volume;
 use crate::volume::error::VolumeError;
 use crate::volume::index::Moment;
+use crate::volume::index::stored::spare_mark;
 use crate::volume::write_path::journal::Record;
 
 /// The most extra checkpoints that a detach makes to drop dead chunks.
 const LAST_ROUNDS: usize = 64;
+const SPARE_TRIES: usize = 2;
 
 impl Volume {
     /// Writes the index into the journal and points the row at it: each frozen version in turn, or else the current
@@ -40,6 +42,7 @@ impl Volume {
             self.save_pages().await?;
             self.0.platform.cover("volume index is half stored");
             let (root, used) = self.0.map.index.borrow().root();
+            let doubtful_bytes = root.doubtful.as_ref().map_or(0, |ranges| ranges.set().len_bytes());
             let is_alone = self.is_alone();
             let borrowed = self.borrowed();
             let root = self.save_root(&proto::encode(&root)).await?;
@@ -56,6 +59,7 @@ impl Volume {
                 from_order,
                 is_alone,
                 borrowed,
+                doubtful_bytes,
             };
             self.0.checkpointer.note_sent(&drop);
             let saved = self.0.meta.command(partition_of(self.0.id), Body::Checkpoint(body)).await;
@@ -160,8 +164,22 @@ impl Volume {
     }
 
     async fn append_index(&self, data: Vec<Bytes>) -> Result<(u64, u64), VolumeError> {
-        let record = Record { kind: record_kind::INDEX, sequence: 0, moved_from: 0, entries: Vec::new(), data };
-        Ok(self.0.journal.append(record).await?)
+        let journal = &self.0.journal;
+        let append = async |moved_from| {
+            let sequence = if journal.vouches { self.0.queue.last_given() } else { 0 };
+            let record = Record { kind: record_kind::INDEX, sequence, moved_from, data: data.clone(), ..Record::default() };
+            journal.append(record).await
+        };
+        let (mut chunk, mut offset) = append(0).await?;
+        for _ in 0..if journal.repeats { SPARE_TRIES } else { 0 } {
+            let spare = append(spare_mark(chunk, offset)).await?;
+            if spare.0 == chunk {
+                break;
+            }
+            // A spare is kept only as long as its chunk, so this one becomes the original.
+            (chunk, offset) = spare;
+        }
+        Ok((chunk, offset))
     }
 
     /// Chunks that can be dropped: closed for appends, and holding no data or pages of the current or a frozen index,

@@ -13,6 +13,9 @@
 //! Chunks that a snapshot may need stay until it is deleted. They are still compacted, at lower priority: otherwise a
 //! volume with a rolling nightly snapshot would keep every chunk that has one live byte.
 
+use std::ops::Range;
+
+use crypto::suite::BLOCK;
 use proto::ask;
 use proto::disk::journal::{EntryKind, record_kind};
 use proto::space::AskToCompact;
@@ -28,7 +31,7 @@ use crate::volume::error::VolumeError;
 use crate::volume::index::MappedRange;
 use crate::volume::index::read_plan::StoredRange;
 use crate::volume::planning::compaction_policy::{Waste, least_alive};
-use crate::volume::write_path::records::Records;
+use crate::volume::records::Records;
 
 /// Between checkpoints, one chunk is emptied per this many bytes in use, up to `EMPTIED_MAX`. Batching spreads the cost
 /// of storing a large index.
@@ -100,9 +103,9 @@ impl Volume {
             self.0.map.fetch_pages(&pages).await?;
             pages.iter().for_each(|row| self.0.map.index.borrow_mut().touch(row.page));
             if self.0.map.index.borrow().mapped_in(*chunk) > 0 {
-                // The chunk's records disagree with the index. Stop, to avoid retrying in a loop.
+                // It has lost bytes that are still needed, or the heads that name them.
                 tracing::warn!(volume = %self.0.name, chunk = %ChunkId(*chunk), "a chunk cannot be emptied");
-                return Ok(false);
+                self.0.stuck_chunks.borrow_mut().insert(*chunk, self.0.map.index.borrow().mapped_in(*chunk));
             }
             tracing::info!(volume = %self.0.name, chunk = %ChunkId(*chunk), "a chunk of the journal was compacted");
             self.0.platform.cover("volume chunk is compacted");
@@ -119,11 +122,16 @@ impl Volume {
             Ok(None) => return Ok(false),
             Err(error) => return Err(read_error(error)),
         };
-        if !self.may_move(chunk, sealed.len).await? {
+        if self.is_dense(chunk, sealed).await? || !self.may_move(chunk, sealed.len).await? {
             return Ok(false);
         }
         let live_bytes = self.0.map.index.borrow().live_of(chunk);
-        let is_admitted = self.tell_leader(AskToCompact { chunk, live_bytes }).await?;
+        let is_admitted = self.tell_leader(AskToCompact { chunk, live_bytes, notes_expansion: true }).await?;
+        if !is_admitted && live_bytes > sealed.stored_len && !self.0.meta.advice().is_short_of_room {
+            // It would take room, since compression cannot run. That is nothing to wait for.
+            self.0.compaction.postpone(chunk, self.0.platform.clock().now());
+            return Ok(false);
+        }
         self.0.compaction.note_admission(is_admitted, self.0.platform.clock().now());
         if !is_admitted {
             if sealed.stored_len < sealed.len {
@@ -133,7 +141,7 @@ impl Volume {
             return Ok(false);
         }
         let copied = self.copy_live_data(chunk, sealed, moving).await;
-        self.tell_leader(AskToCompact { chunk, live_bytes: 0 }).await?;
+        self.tell_leader(AskToCompact { chunk, ..AskToCompact::default() }).await?;
         copied
     }
 
@@ -177,12 +185,9 @@ impl Volume {
                 for piece in self.0.map.lookup(start, len).await?.into_iter().filter(is_live) {
                     let source =
                         StoredRange { start: piece.start, len: piece.len, chunk, offset: at + (piece.start - start) };
-                    match records.data(source.offset, source.len).await {
-                        Ok(data) => moving.add(source, data).await?,
-                        Err(error) => {
-                            unreadable(&error);
-                            return Ok(false);
-                        }
+                    if let Err(error) = move_sound_parts(&mut records, source, moving).await? {
+                        unreadable(&error);
+                        return Ok(false);
                     }
                 }
                 at += len;
@@ -231,12 +236,16 @@ impl Volume {
         let index = self.0.map.index.borrow();
         let orders = self.0.orders.borrow();
         let is_past = self.0.journal.is_past(self.replay_order());
+        let now = self.0.platform.clock().now();
+        let is_short_of_room = self.0.meta.advice().is_short_of_room;
+        let is_postponed = |chunk: u64| !is_short_of_room && self.0.compaction.is_postponed(chunk, now);
         let mut full = [Vec::new(), Vec::new()];
         for (chunk, order) in
             orders.iter().filter(|(chunk, order)| is_past(**chunk, **order) && !passed.contains(*chunk))
         {
             let live = index.live_of(*chunk);
-            if live > 0 {
+            let is_stuck = self.0.stuck_chunks.borrow().get(chunk) == Some(&index.mapped_in(*chunk));
+            if live > 0 && !is_stuck && !self.0.compaction.is_dense(*chunk, live) && !is_postponed(*chunk) {
                 full[usize::from(*order < kept_below)].push((live, *chunk));
             }
         }
@@ -277,4 +286,31 @@ impl Volume {
             false => Waste::Copies,
         }
     }
+}
+
+/// Moves what is not lost of a live range. The inner error is that of a chunk which cannot be read now.
+async fn move_sound_parts(
+    records: &mut Records<'_>,
+    source: StoredRange,
+    moving: &mut MovePipeline,
+) -> Result<Result<(), VolumeError>, VolumeError> {
+    let mut parts = Vec::from_iter(std::iter::once(source.offset..source.offset + source.len));
+    while let Some(part) = parts.pop() {
+        let len = part.end - part.start;
+        let start = source.start + (part.start - source.offset);
+        match records.data(part.start, len).await {
+            Ok(Some(data)) => moving.add(StoredRange { start, len, offset: part.start, ..source }, data).await?,
+            Ok(None) => {
+                // An encrypted block can only be read as a whole.
+                let whole_blocks = |sound: Range<u64>| {
+                    let first = (start + (sound.start - part.start)).next_multiple_of(BLOCK);
+                    let end = (start + (sound.end - part.start)) / BLOCK * BLOCK;
+                    (first < end).then(|| part.start + (first - start)..part.start + (end - start))
+                };
+                parts.extend(records.sound_parts(part.clone()).into_iter().rev().filter_map(whole_blocks));
+            }
+            Err(error) => return Ok(Err(error)),
+        }
+    }
+    Ok(Ok(()))
 }

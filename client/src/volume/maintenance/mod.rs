@@ -3,6 +3,7 @@
 pub(super) mod checkpoint;
 pub(super) mod compaction;
 pub(super) mod defrag;
+mod expansion;
 pub(super) mod flatten;
 pub(super) mod moves;
 pub(super) mod restripe;

@@ -110,7 +110,7 @@ impl Volume {
             let entries = sources.iter().map(entry).collect();
             // Only a replay would use this field, so naming the first of several source chunks is enough.
             let moved_from = sources.first().map_or(0, |source| source.chunk);
-            let record = Record { kind: record_kind::MOVED, sequence: 0, moved_from, entries, data };
+            let record = Record { kind: record_kind::MOVED, moved_from, entries, data, ..Record::default() };
             let mut at = self.0.journal.encode(&record, &mut bytes);
             for source in sources {
                 moved.push((source, at));
@@ -119,6 +119,7 @@ impl Volume {
             pins.extend(more);
         }
         let (chunk, offset, _open) = self.0.journal.append_moved(layout, bytes).await?;
+        self.note_expansion(moved.iter().map(|(source, _)| source.chunk).collect(), chunk).await?;
         // The chunk counts as open until the index names it: otherwise a checkpoint might drop it.
         let mut index = self.0.map.index.borrow_mut();
         for (source, at) in moved {

@@ -7,6 +7,7 @@
 
 mod exports;
 pub(super) mod idle;
+pub(super) mod journal_scan;
 pub(super) mod leaked;
 pub(super) mod recover;
 pub(super) mod watch;

@@ -13,8 +13,8 @@ use futures_util::future::try_join_all;
 use platform::clock::Instant;
 use platform::injected::InjectedBug;
 use proto::ask;
-use proto::disk::journal::record_kind;
 use proto::keys::partition_of;
+use proto::level;
 use proto::meta::ChunkEntry;
 use proto::operations::Body;
 use proto::query::AskChunks;
@@ -25,22 +25,23 @@ use proto::volume::{AttachVolume, SnapshotRow, VolumeRow};
 use proto::volume_index::PageRow;
 use types::ids::ChunkId;
 
+use super::journal_scan::{Doubts, JournalScan};
 use super::watch::RowWatcher;
 use crate::chunk::reader::{ChunkReader, SealedChunk};
 use crate::meta::{MetaClient, MetaError};
-use crate::volume::admin::{chunks, named, snapshot_numbered, snapshots};
+use crate::volume::admin::{chunks, level_of, named, snapshot_numbered, snapshots};
 use crate::volume::cipher::{Cipher, cipher_of};
 use crate::volume::config::MaintenanceConfig;
 use crate::volume::context::VolumeContext;
-use crate::volume::convert::meta_error;
+use crate::volume::convert::{meta_error, read_error};
 use crate::volume::device::{LEASE_OVER, RecoveredState, Volume};
 use crate::volume::error::{StopReason, VolumeError};
 use crate::volume::ids::Ownership;
-use crate::volume::index::{Index, Moment};
+use crate::volume::index::{Index, Moment, mapped, stored};
 use crate::volume::maintenance::Maintenance;
 use crate::volume::snapshots::{read_root, ready};
 use crate::volume::write_path::journal::{ChunkOrders, Journal};
-use crate::volume::write_path::records::{Records, StoredRecord};
+use crate::volume::records::StoredRecord;
 use crate::volume::writes::apply_record;
 
 /// How long sealing an older owner's chunks is retried.
@@ -186,6 +187,7 @@ async fn recover(
     // Skip the chunks that the volume has dropped, which only snapshots still need.
     all.retain(|chunk| !chunk.row.is_dropped());
     orders.borrow_mut().extend(all.iter().map(|chunk| (chunk.chunk, chunk.row.order)));
+    all.sort_by_key(|chunk| chunk.row.order);
     let mut later: Vec<u64> =
         all.iter().filter(|chunk| chunk.row.order >= row.from_order).map(|chunk| chunk.chunk).collect();
     if !before.has_owner() && !before.clean && meta.platform().injected(InjectedBug::HandOverWithoutReplay) {
@@ -210,12 +212,29 @@ async fn recover(
     };
     let unsaved: Vec<SnapshotRow> =
         snapshots(meta, row.id()).await?.into_iter().filter(|snapshot| !snapshot.ready).collect();
-    let mut records = newer_records(reader, &row, &later, &ends).await?;
+    let for_moves = Vec::from_iter(all.iter().filter(|one| one.row.is_for_moves).map(|one| one.chunk));
+    let in_order = later.iter().filter(|chunk| !for_moves.contains(chunk)).filter_map(|chunk| Some((*chunk, *ends.get(chunk)?)));
+    let mut scan = JournalScan::of(reader, &row, in_order).await?;
     // The sequence numbers of discarded records are not reused, because those records stay in their chunks.
-    let highest = records.last_key_value().map_or(0, |(number, _)| *number);
-    let has_gap = highest > row.sequence + records.len() as u64;
-    cut_at_gap(&mut records, row.sequence, |(chunk, _)| orders.borrow()[chunk] < row.cut_below_order);
-    let sequence = replay(reader, &row, &later, records, &mut index, &unsaved).await?.max(highest);
+    let mut highest = scan.records.last_key_value().map_or(0, |(number, _)| *number);
+    let mut has_gap = highest > row.sequence + scan.records.len() as u64;
+    cut_at_gap(&mut scan.records, row.sequence, |(chunk, _)| orders.borrow()[chunk] < row.cut_below_order);
+    let feature_level = level_of(meta).await?;
+    let is_all_indexed = before.is_closed() && row.epoch == before.epoch + 1;
+    let frozen = unsaved.iter().map(|snapshot| snapshot.sequence).max().unwrap_or(0);
+    let doubts = if is_all_indexed { Doubts::new() } else { scan.doubts(row.sequence, frozen) };
+    if let Some((last, _)) = doubts.last_key_value() {
+        if feature_level < level::BOUNDED_DAMAGE {
+            return Err(VolumeError::Damaged(format!(
+                "volume {name} has lost a record of its journal. Run `bixi cluster finalize`, and it opens with the blocks that are sound"
+            )));
+        }
+        tracing::error!(volume = name, "a record of the journal is lost; `bixi damage` lists the blocks that fail");
+        meta.platform().cover("volume has lost a record");
+        highest = highest.max(*last);
+        has_gap = true;
+    }
+    let sequence = replay(reader, &row, &later, scan.records, doubts, &mut index, &unsaved).await?.max(highest);
     // New records go only to chunks that this owner registers.
     let order = row.next_order;
     // The previous owner may serve reads until its lease expires, so wait for that. This holds for an owner of the same
@@ -231,7 +250,7 @@ async fn recover(
     if was_other && waited < LEASE_OVER {
         clock.sleep(LEASE_OVER - waited).await;
     }
-    let journal = Journal::new(context, &row, Rc::clone(&orders), Rc::clone(&stop_reason), config.chunk_len);
+    let journal = Journal::new(context, &row, Rc::clone(&orders), Rc::clone(&stop_reason), config.chunk_len, feature_level);
     let found = RecoveredState {
         since,
         index,
@@ -352,30 +371,6 @@ async fn seal(meta: &MetaClient, entry: ChunkEntry) -> Result<ChunkEntry, Volume
 /// Records by sequence number, each with its chunk.
 type NumberedRecords = BTreeMap<u64, (u64, StoredRecord)>;
 
-/// Reads the records that are newer than the index.
-async fn newer_records(
-    reader: &ChunkReader,
-    row: &VolumeRow,
-    wanted: &[u64],
-    sealed: &BTreeMap<u64, SealedChunk>,
-) -> Result<NumberedRecords, VolumeError> {
-    let mut records = BTreeMap::new();
-    for chunk in wanted {
-        let Some(sealed) = sealed.get(chunk).copied() else { continue };
-        let mut stored = Records::new(reader, *chunk, sealed, row.id());
-        while let Some(record) = stored.next().await? {
-            if sealed.stripe > 1 && record.head.kind == record_kind::MOVED && record.head.sequence == 0 {
-                // This chunk holds only moved data.
-                break;
-            }
-            if record.head.kind != record_kind::INDEX && record.head.sequence > row.sequence {
-                records.insert(record.head.sequence, (*chunk, record));
-            }
-        }
-    }
-    Ok(records)
-}
-
 /// Drops the records from before a recovery of the metadata that follow a missing one. The missing one may have been
 /// acknowledged in a chunk that the recovered metadata does not know, and a disk must not hold a write without the
 /// writes before it.
@@ -390,6 +385,7 @@ async fn replay(
     row: &VolumeRow,
     wanted: &[u64],
     records: NumberedRecords,
+    mut doubts: Doubts,
     index: &mut Index,
     snapshots: &[SnapshotRow],
 ) -> Result<u64, VolumeError> {
@@ -401,19 +397,18 @@ async fn replay(
     }
     let absent: Vec<PageRow> = absent.into_values().collect();
     for some in absent.chunks(PAGES_AT_ONCE) {
-        let pages = try_join_all(some.iter().map(|row| async move {
-            let bytes = reader.read_once(ChunkId(row.chunk), row.offset.into(), row.len.max(1).into()).await;
-            let bytes = bytes.map_err(|error| VolumeError::Unavailable(error.to_string()))?;
-            proto::decode(&bytes).map_err(|error| VolumeError::Damaged(error.to_string()))
-        }));
-        for (row, page) in some.iter().zip(pages.await?) {
-            index.install(row, &page).map_err(|error| VolumeError::Damaged(error.to_string()))?;
-        }
+        let pages = try_join_all(some.iter().map(|row| stored::read_page(reader, row))).await.map_err(read_error)?;
+        some.iter().zip(pages).try_for_each(|(row, page)| mapped::install(index, row, page))?;
     }
     let mut sequence = row.sequence;
     let mut moments: Vec<u64> = snapshots.iter().map(|snapshot| snapshot.sequence).collect();
     moments.dedup();
     let mut moments = moments.into_iter().peekable();
+    let mut doubt_upto = |index: &mut Index, sequence: u64| {
+        let later = doubts.split_off(&sequence.saturating_add(1));
+        let ranges = std::mem::replace(&mut doubts, later).into_values().flatten();
+        ranges.for_each(|range| index.doubt(range.start..range.end.min(row.size)));
+    };
     let freeze = |index: &mut Index, sequence| index.freeze(Moment { sequence, from_order: row.from_order });
     let mut records: Vec<(u64, (u64, StoredRecord))> = records.into_iter().collect();
     if reader.platform().injected(InjectedBug::VolumeReplayDisorder) {
@@ -428,16 +423,20 @@ async fn replay(
             continue;
         }
         while let Some(moment) = moments.next_if(|moment| *moment < number) {
+            doubt_upto(index, moment);
             freeze(index, moment);
             reader.platform().cover("volume replay goes on behind a snapshot");
         }
+        doubt_upto(index, number);
         apply_record(index, &record.entries, record.head.moved_from, chunk, record.data_at);
         sequence = number;
     }
     for moment in moments {
+        doubt_upto(index, moment);
         freeze(index, moment);
         sequence = sequence.max(moment);
     }
+    doubt_upto(index, u64::MAX);
     Ok(sequence)
 }
 

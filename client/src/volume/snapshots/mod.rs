@@ -19,7 +19,7 @@ use proto::operations::Body;
 use proto::rows::ExtentRow;
 use proto::volume::{AskWatch, RollBack, SnapshotRow, TakeSnapshot, VolumeRow};
 use proto::volume_index::IndexRoot;
-use types::ids::{ChunkId, VolumeId};
+use types::ids::VolumeId;
 
 use super::admin::{named, snapshot_named, snapshot_numbered, want_snapshot};
 use super::cipher::cipher_of;
@@ -29,6 +29,7 @@ use super::convert::meta_error;
 use super::device::Volume;
 use super::error::VolumeError;
 use super::ids::SnapshotId;
+use super::index::stored;
 use super::index::mapped::{Change, Mapped, changes};
 use super::index::{Index, MappedRange, Moment};
 use crate::chunk::reader::ChunkReader;
@@ -372,10 +373,16 @@ pub(crate) async fn ready(
 }
 
 pub(crate) async fn read_root(reader: &ChunkReader, root: &[ExtentRow]) -> Result<Index, VolumeError> {
+    let lost = || VolumeError::Damaged("the root of the index is damaged in every shard; see `bixi damage`".into());
+    read_root_unless_lost(reader, root).await?.ok_or_else(lost)
+}
+
+pub(crate) async fn read_root_unless_lost(reader: &ChunkReader, root: &[ExtentRow]) -> Result<Option<Index>, VolumeError> {
     let mut bytes = Buffer::with_capacity(root.iter().map(|piece| piece.len as usize).sum());
     for piece in root {
-        let read = reader.read_once(ChunkId(piece.chunk), piece.offset, piece.len).await;
-        bytes.extend_from_slice(&read.map_err(|error| VolumeError::Unavailable(error.to_string()))?);
+        let read = stored::read(reader, piece.chunk, piece.offset, piece.len).await;
+        let Some(read) = read.map_err(|error| VolumeError::Unavailable(error.to_string()))? else { return Ok(None) };
+        bytes.extend_from_slice(&read);
     }
     let is_large = bytes.len() > ROOT_LEN_ON_REACTOR_MAX;
     let decode = move || {
@@ -383,5 +390,5 @@ pub(crate) async fn read_root(reader: &ChunkReader, root: &[ExtentRow]) -> Resul
         Index::from_root(&root).map_err(|error| error.to_string())
     };
     let index = if is_large { reader.platform().blocking_pool().run(decode).await } else { decode() };
-    index.map_err(VolumeError::Damaged)
+    index.map(Some).map_err(VolumeError::Damaged)
 }

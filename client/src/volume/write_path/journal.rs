@@ -7,8 +7,9 @@ use std::rc::Rc;
 use bytes::Bytes;
 use crypto::suite::BLOCK;
 use platform::buffer::Buffer;
-use proto::disk::journal::{ENTRY_LEN, Entry, EntryKind, HEAD_LEN, Head, data_sum, encode_head, record_kind};
+use proto::disk::journal::{ENTRY_LEN, Entry, EntryKind, HEAD_LEN, Head, ENTRIES_MAX, data_sum, encode_head_with_earlier, record_kind};
 use proto::keys::partition_of;
+use proto::level;
 use proto::operations::Body;
 use proto::volume::{TakeChunks, VolumeRow};
 use types::extent::Extent;
@@ -43,6 +44,12 @@ pub(crate) struct Journal {
     /// The chunk that took the last moved data.
     last_moved: Cell<Option<u64>>,
     pub counts: Cell<Counts>,
+    /// The feature level lets records say which others were acknowledged or begun before them.
+    pub vouches: bool,
+    /// The volume has no redundancy. So each record repeats the ranges of the one before, and the index is written twice.
+    pub repeats: bool,
+    /// The entries of the last record of changes.
+    last_entries: RefCell<Vec<Entry>>,
 }
 
 impl Journal {
@@ -52,6 +59,7 @@ impl Journal {
         orders: ChunkOrders,
         stop_reason: StopReason,
         chunk_len: u64,
+        feature_level: u64,
     ) -> Journal {
         let VolumeContext { meta, shards, reader, .. } = context;
         let volume = row.id();
@@ -59,7 +67,9 @@ impl Journal {
         let partition = partition_of(row.id);
         let taker = meta.clone();
         let learner = reader.clone();
-        let register: RegistrationHook = Box::new(move |granted| {
+        let policy = row.redundancy.policy().unwrap_or(Redundancy::Copies(1));
+        let chunk_policy = ChunkPolicy { prefers_ssd: true, ..policy.small() };
+        let register: RegistrationHook = Box::new(move |granted, granted_for| {
             let meta = taker.clone();
             let reader = learner.clone();
             let orders = Rc::clone(&orders);
@@ -67,7 +77,8 @@ impl Journal {
             Box::pin(async move {
                 let chunks: Vec<u64> = granted.iter().map(|entry| entry.chunk).collect();
                 let count = chunks.len() as u64;
-                let body = Body::TakeChunks(TakeChunks { volume: volume.0, epoch, chunks: chunks.clone() });
+                let is_for_moves = granted_for != chunk_policy;
+                let body = Body::TakeChunks(TakeChunks { volume: volume.0, epoch, chunks: chunks.clone(), is_for_moves });
                 match meta.command(partition, body).await {
                     Ok(outcome) => {
                         let next = outcome.volume.map_or(count, |row| row.next_order);
@@ -84,14 +95,17 @@ impl Journal {
                 }
             })
         });
-        let policy = row.redundancy.policy().unwrap_or(Redundancy::Copies(1));
         // Records of encrypted volumes hold whole blocks.
         let record_max = RECORD_MAX.min((chunk_len / 2) as usize) / BLOCK as usize * BLOCK as usize;
         let writer = ChunkWriter::with_registration(meta.clone(), shards.clone(), register, chunk_len);
+        let vouches = feature_level >= level::BOUNDED_DAMAGE;
         Journal {
+            vouches,
+            repeats: vouches && policy.parity() == 0,
+            last_entries: RefCell::default(),
             writer,
             partition,
-            chunk_policy: ChunkPolicy { prefers_ssd: true, ..policy.small() },
+            chunk_policy,
             volume,
             epoch,
             record_max,
@@ -110,6 +124,18 @@ impl Journal {
     /// Bytes of data of one record at most.
     pub(crate) fn record_max(&self) -> usize {
         self.record_max
+    }
+
+    /// The next record of changes. It must be called in the order of their sequence numbers. All of this owner's records up to
+    /// `acknowledged` have been.
+    pub(crate) fn record_of_changes(&self, sequence: u64, acknowledged: Option<u64>, entries: Vec<Entry>, data: Vec<Bytes>) -> Record {
+        let mut earlier = if self.repeats { self.last_entries.replace(entries.clone()) } else { Vec::new() };
+        if entries.len() + earlier.len() > ENTRIES_MAX {
+            earlier.clear();
+        }
+        let distance = acknowledged.filter(|_| self.vouches).and_then(|number| u8::try_from(sequence - number).ok());
+        let settled_distance = distance.unwrap_or(0);
+        Record { kind: record_kind::CHANGES, sequence, moved_from: 0, entries, earlier, settled_distance, data }
     }
 
     /// Appends a record; durable when this returns. Returns where its data begins: chunk and offset.
@@ -131,7 +157,7 @@ impl Journal {
     /// Encodes a record at the end of `bytes`; returns the offset of its data.
     pub(crate) fn encode(&self, record: &Record, bytes: &mut Buffer) -> u64 {
         let head_at = bytes.len();
-        let start = head_at + HEAD_LEN + record.entries.len() * ENTRY_LEN;
+        let start = head_at + HEAD_LEN + record.entry_count() * ENTRY_LEN;
         bytes.resize(start);
         for piece in &record.data {
             bytes.extend_from_slice(piece);
@@ -141,12 +167,13 @@ impl Journal {
             volume: self.volume,
             epoch: self.epoch,
             sequence: record.sequence,
-            entries: record.entries.len() as u16,
+            entries: record.entry_count() as u16,
+            settled_distance: record.settled_distance,
             data_len: (bytes.len() - start) as u32,
             moved_from: record.moved_from,
             data_sum: data_sum(&bytes[start..]),
         };
-        bytes[head_at..start].copy_from_slice(&encode_head(&head, &record.entries));
+        bytes[head_at..start].copy_from_slice(&encode_head_with_earlier(&head, &record.entries, &record.earlier));
         start as u64
     }
 
@@ -256,18 +283,26 @@ pub(crate) struct MoveLayout {
 }
 
 /// One record to append to the journal.
+#[derive(Default)]
 pub(crate) struct Record {
     pub kind: u8,
-    /// 0 for records that are never replayed: pages of the index and moved bytes.
+    /// See [`Head`] for this field and the next two.
     pub sequence: u64,
     pub moved_from: u64,
+    pub settled_distance: u8,
     pub entries: Vec<Entry>,
+    /// The entries of the record before, whose ranges this one repeats.
+    pub earlier: Vec<Entry>,
     pub data: Vec<Bytes>,
 }
 
 impl Record {
     /// The encoded length of the whole record in bytes.
     fn len(&self) -> usize {
-        HEAD_LEN + self.entries.len() * ENTRY_LEN + self.data.iter().map(Bytes::len).sum::<usize>()
+        HEAD_LEN + self.entry_count() * ENTRY_LEN + self.data.iter().map(Bytes::len).sum::<usize>()
+    }
+
+    fn entry_count(&self) -> usize {
+        self.entries.len() + self.earlier.len()
     }
 }

@@ -9,7 +9,6 @@
 pub(super) mod journal;
 pub(super) mod qos;
 pub(super) mod range_locks;
-pub(super) mod records;
 pub(super) mod size_guard;
 pub(super) mod unresolved;
 pub(super) mod write_queue;

@@ -102,6 +102,16 @@ impl WriteQueue {
         self.applied.get()
     }
 
+    /// The record up to which all of this owner's have been acknowledged; `None` once one has failed.
+    pub(crate) fn acknowledged(&self) -> Option<u64> {
+        (self.failed.get() == 0).then_some(self.applied.get())
+    }
+
+    /// The sequence number given out last.
+    pub(crate) fn last_given(&self) -> u64 {
+        self.sequence.get()
+    }
+
     /// Whether every change that was queued has been applied or has failed.
     pub(crate) fn is_idle(&self) -> bool {
         self.applied.get() == self.sequence.get() && self.waiting.borrow().is_empty()

@@ -74,6 +74,7 @@ encodable! {
     operations::Command,
     operations::Query,
     outcome::Outcome,
+    crate::periodic_check::ChecksRow,
     plans::Heartbeat,
     plans::HeartbeatAck,
     plans::Job,

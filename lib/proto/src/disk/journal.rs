@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | 0 | 4 | magic `BXVJ` |
 //! | 4 | 1 | kind |
-//! | 5 | 1 | 0 |
+//! | 5 | 1 | [`Head::settled_distance`] |
 //! | 6 | 2 | number of entries |
 //! | 8 | 8 | volume |
 //! | 16 | 8 | the owner's epoch |
@@ -15,7 +15,12 @@
 //! | 48 | 8 | CRC-64 of head and entries, with these bytes zero |
 //! | 56 | 16 each | entries: kind in the top byte of the start (8), length (4), 0 (4) |
 //!
+//! Since feature level 38 the entries may end with the ranges of the record before ([`earlier_ranges`]). Each is a clear of
+//! length 0, which older programs pass over. Its last four bytes have the range's length, with the top bit set.
+//!
 //! The data follows; its own checksums are those of the chunk's records. Little-endian.
+
+use std::ops::Range;
 
 use types::checksum::{crc32, crc64};
 use types::ids::VolumeId;
@@ -30,6 +35,7 @@ pub const HEAD_LEN: usize = 56;
 pub const ENTRY_LEN: usize = 16;
 /// Entries of a record at most.
 pub const ENTRIES_MAX: usize = 4096;
+const EARLIER_FLAG: u32 = 1 << 31;
 
 /// What an entry says of its range.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -67,7 +73,7 @@ pub struct Head {
     pub kind: u8,
     pub volume: VolumeId,
     pub epoch: u64,
-    /// Rises by one with every record of a volume.
+    /// Rises by one with every record of changes. Since feature level 38, a record of the index has the last number given out.
     pub sequence: u64,
     /// Entries that follow.
     pub entries: u16,
@@ -77,6 +83,8 @@ pub struct Head {
     pub moved_from: u64,
     /// See [`data_sum`]; 0 in records of older versions.
     pub data_sum: u32,
+    /// All of its owner's records up to this many numbers before it had been acknowledged when it was begun; 0 says nothing.
+    pub settled_distance: u8,
 }
 
 /// The checksum of a record's data: its CRC-32, but never 0. It shows whether a record that a seal may have truncated
@@ -93,10 +101,15 @@ impl Head {
 
 /// Head and entries of a record, ready for the data to follow.
 pub fn encode_head(head: &Head, entries: &[Entry]) -> Vec<u8> {
-    assert_eq!(usize::from(head.entries), entries.len(), "a record says how many entries it has");
-    let mut out = Vec::with_capacity(HEAD_LEN + entries.len() * ENTRY_LEN);
+    encode_head_with_earlier(head, entries, &[])
+}
+
+/// Like [`encode_head`], and repeats the ranges of the `earlier` entries, which [`Head::entries`] counts too.
+pub fn encode_head_with_earlier(head: &Head, entries: &[Entry], earlier: &[Entry]) -> Vec<u8> {
+    assert_eq!(usize::from(head.entries), entries.len() + earlier.len(), "a record says how many entries it has");
+    let mut out = Vec::with_capacity(HEAD_LEN + usize::from(head.entries) * ENTRY_LEN);
     out.extend_from_slice(&MAGIC.to_le_bytes());
-    out.extend_from_slice(&[head.kind, 0]);
+    out.extend_from_slice(&[head.kind, head.settled_distance]);
     out.extend_from_slice(&head.entries.to_le_bytes());
     out.extend_from_slice(&head.volume.0.to_le_bytes());
     out.extend_from_slice(&head.epoch.to_le_bytes());
@@ -109,6 +122,12 @@ pub fn encode_head(head: &Head, entries: &[Entry]) -> Vec<u8> {
         out.extend_from_slice(&(entry.start | (entry.kind as u64) << 56).to_le_bytes());
         out.extend_from_slice(&entry.len.to_le_bytes());
         out.extend_from_slice(&[0; 4]);
+    }
+    for entry in earlier {
+        assert!(entry.len < EARLIER_FLAG, "an entry covers less than 2 GiB");
+        out.extend_from_slice(&(entry.start | (EntryKind::Clear as u64) << 56).to_le_bytes());
+        out.extend_from_slice(&[0; 4]);
+        out.extend_from_slice(&(entry.len | EARLIER_FLAG).to_le_bytes());
     }
     let sum = crc64(&out);
     out[SUM_AT..HEAD_LEN].copy_from_slice(&sum.to_le_bytes());
@@ -133,6 +152,7 @@ pub fn peek_head(bytes: &[u8]) -> Result<Head, CodecError> {
         data_len: u32_at(bytes, 32),
         moved_from: u64_at(bytes, 40),
         data_sum: u32_at(bytes, 36),
+        settled_distance: bytes[5],
     };
     if !(record_kind::CHANGES..=record_kind::INDEX).contains(&head.kind) {
         return Err(CodecError::Bounds { what: WHAT, field: "kind", value: head.kind.into() });
@@ -177,6 +197,18 @@ pub fn decode_head(bytes: &[u8]) -> Result<(Head, Vec<Entry>), CodecError> {
     Ok((head, entries))
 }
 
+/// The ranges that the record before has changed, from the head and entries that [`decode_head`] has accepted. `None` if this
+/// record does not repeat them.
+pub fn earlier_ranges(head_and_entries: &[u8]) -> Option<Vec<Range<u64>>> {
+    let entries = head_and_entries.get(HEAD_LEN..)?.chunks_exact(ENTRY_LEN);
+    let range = |entry: &[u8]| {
+        let start = u64_at(entry, 0) & ((1 << 56) - 1);
+        start..start + u64::from(u32_at(entry, 12) & !EARLIER_FLAG)
+    };
+    let ranges = Vec::from_iter(entries.filter(|entry| u32_at(entry, 12) & EARLIER_FLAG != 0).map(range));
+    (!ranges.is_empty()).then_some(ranges)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -195,8 +227,21 @@ mod tests {
             data_len: 7,
             moved_from: 5,
             data_sum: 0,
+            settled_distance: 0,
         };
         (head, entries)
+    }
+
+    #[test]
+    fn golden_ranges_of_the_record_before_are_clears_of_nothing() {
+        let (head, entries) = sample();
+        let earlier = [Entry { kind: EntryKind::Write, start: 0x1000, len: 0x200 }];
+        let head = Head { entries: 3, settled_distance: 1, ..head };
+        let bytes = super::encode_head_with_earlier(&head, &entries, &earlier);
+        assert_eq!(bytes[5], 1);
+        assert_eq!(bytes[bytes.len() - 16..], [0, 0x10, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 2, 0, 0x80]);
+        assert_eq!(decode_head(&bytes).expect("a record").1[2], Entry { kind: EntryKind::Clear, len: 0, ..earlier[0] });
+        assert_eq!(super::earlier_ranges(&bytes).expect("ranges").pop(), Some(0x1000..0x1200));
     }
 
     #[test]

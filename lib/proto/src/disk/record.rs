@@ -24,6 +24,9 @@
 //! | 88..96 | header_crc | CRC-64/NVME of bytes 0..88 followed by the StoreId (not stored here): bytes that users write cannot pass for a record, and a record of another disk is none |
 //! | 96..128 | reserved | 0 |
 //! | 128.. | table | CRC-64/NVME of each 4 KiB block of payload (the last one of its bytes only) |
+//!
+//! Since feature level 38 a record can be a hole, which holds the place of bytes that were given up. Its table has `BIXIHOLE` in
+//! place of each checksum, so no program serves its payload.
 
 use types::checksum::crc64;
 use types::ids::{ChunkId, Epoch, PlacementId, RequestId, ShardIndex, StoreId};
@@ -39,6 +42,7 @@ pub const PAYLOAD_MAX: usize = 1 << 20;
 
 const MAGIC: u32 = u32::from_le_bytes(*b"BXR1");
 const VERSION: u16 = 1;
+const HOLE_MARK: &[u8] = b"BIXIHOLE";
 const FLAG_INLINE: u32 = 1;
 const FLAG_CUT: u32 = 2;
 const WHAT: &str = "shard record";
@@ -108,6 +112,16 @@ pub fn checksum_table(payload: &[u8]) -> Vec<u8> {
         table.extend_from_slice(&crc64(block).to_le_bytes());
     }
     table
+}
+
+/// The table of a hole of `len` bytes.
+pub fn hole_table(len: usize) -> Vec<u8> {
+    HOLE_MARK.repeat(blocks(len))
+}
+
+/// Whether a header block that has passed its checksums is that of a hole.
+pub fn is_hole(header_block: &[u8]) -> bool {
+    header_block.get(HEADER_LEN..).is_some_and(|table| table.starts_with(HOLE_MARK))
 }
 
 impl RecordHeader {

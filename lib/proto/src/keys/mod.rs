@@ -13,6 +13,7 @@
 //! | chunks of a disk | `08` disk u64, chunk u64 | empty |
 //! | delete | `09` disk u64, placement u64 | DeleteRow |
 //! | cluster clock | `0a` | ClockRow |
+//! | periodic checks | `0a 01` | ChecksRow |
 //! | backup of the metadata | `0b` backup u64 | BackupRow |
 //! | bucket | `10` name | BucketRow |
 //! | bucket of a number | `11` partition u16, bucket u64 | name |
@@ -364,6 +365,10 @@ pub fn object_key_of(row_key: &[u8]) -> Option<String> {
 
 pub fn clock() -> Vec<u8> {
     Key::table(table::CLOCK).0
+}
+
+pub fn checks() -> Vec<u8> {
+    Key::table(table::CLOCK).bytes(&[1]).0
 }
 
 pub fn backup(backup: u64) -> Vec<u8> {

@@ -88,6 +88,12 @@ pub struct ServerReport {
     pub stopped_replicas: Vec<StoppedReplica>,
 }
 
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct StoppedReplicas {
+    #[prost(message, repeated, tag = "1")]
+    pub replicas: Vec<StoppedReplica>,
+}
+
 /// A replica of the metadata that does not serve, although its process runs.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct StoppedReplica {

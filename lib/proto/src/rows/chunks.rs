@@ -3,7 +3,10 @@
 use prost::{Enumeration, Message};
 use types::extent::Extent;
 use types::ids::ChunkId;
+use types::range_set::RangeSet;
 use types::redundancy::Redundancy;
+
+use crate::damage::Loss;
 
 /// Redundancy as stored: parity 0 and `copies` > 0, or data and parity.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -236,9 +239,32 @@ pub struct ChunkRow {
     /// The cluster clock at its release, in seconds; 0 if that was at a lower feature level.
     #[prost(uint64, tag = "18")]
     pub released_clock_s: u64,
+    /// It has taken bytes of a compressed chunk, so it is released and compressed at once. Since feature level 38.
+    #[prost(bool, tag = "30")]
+    pub is_expanded: bool,
+    /// Since feature level 38.
+    #[prost(message, optional, boxed, tag = "19")]
+    pub loss: Option<Box<Loss>>,
 }
 
 impl ChunkRow {
+    /// Whether it has lost bytes that something may still need.
+    pub fn has_harmful_loss(&self) -> bool {
+        self.loss.as_ref().is_some_and(|loss| !loss.is_harmless)
+    }
+
+    /// The logical bytes that are recorded as lost.
+    pub fn lost(&self) -> RangeSet {
+        self.loss.as_ref().map(|loss| loss.ranges.set()).unwrap_or_default()
+    }
+
+    /// Whether a read needs damaged shards, and enough of those are on disks that work.
+    pub fn needs_damaged_shards(&self, is_working: impl Fn(u64) -> bool) -> bool {
+        let needed = self.redundancy.policy().map_or(0, Redundancy::needed);
+        let sound = self.shards.iter().filter(|shard| !shard.bad || shard.is_absent).count();
+        sound < needed && self.shards.iter().filter(|shard| is_working(shard.disk)).count() >= needed
+    }
+
     /// The logical bytes of a sealed chunk. Only whole stripes count, because no byte of a stripe that the seal cut short was
     /// ever acknowledged.
     pub fn logical_len(&self) -> u64 {
@@ -268,6 +294,11 @@ impl ChunkRow {
     /// Whether its live bytes would take more room than it does, if they were written out uncompressed.
     pub fn grows_by_compaction(&self) -> bool {
         self.frames.is_some_and(|frames| self.live_bytes > frames.stored_len)
+    }
+
+    /// Whether a chunk that takes so many of its live bytes must be compressed at once, to keep the pool from getting fuller.
+    pub fn expands_into_copy(&self, live_bytes: u64) -> bool {
+        self.frames.map_or(self.is_expanded, |frames| live_bytes > frames.stored_len)
     }
 
     /// Says how the chunk is stored from now on.

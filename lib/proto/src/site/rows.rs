@@ -500,6 +500,9 @@ pub struct Verification {
     /// The number of verifications that have ended. While it is 0, `ended_ms` is the time at which the copy was made.
     #[prost(uint32, tag = "10")]
     pub ended_count: u32,
+    /// When the last one ended, by the cluster clock. Apply sets it, since feature level 38.
+    #[prost(uint64, optional, tag = "11")]
+    pub ended_clock_ms: Option<u64>,
 }
 
 impl Verification {

@@ -74,6 +74,9 @@ pub struct MirrorSnapshotRow {
     /// When this site became primary from it. The history does not say what the dataset held after that.
     #[prost(uint64, optional, tag = "11")]
     pub promoted_ms: Option<u64>,
+    /// When this site took it, by the cluster clock. Since feature level 38.
+    #[prost(uint64, optional, tag = "12")]
+    pub taken_clock_ms: Option<u64>,
 }
 
 /// When a snapshot was a standby's newest, by the cluster clock.

@@ -335,4 +335,7 @@ pub struct CheckReport {
     /// The first 100 of them, as `BUCKET/KEY`.
     #[prost(string, repeated, tag = "7")]
     pub lost: Vec<String>,
+    /// The answer to [`crate::damage::AskDamagedNames`].
+    #[prost(message, optional, tag = "30")]
+    pub damaged: Option<crate::damage::DamagedNames>,
 }

@@ -230,6 +230,9 @@ pub struct TakeChunks {
     pub epoch: u64,
     #[prost(uint64, repeated, tag = "3")]
     pub chunks: Vec<u64>,
+    /// See [`VolumeChunkRow::is_for_moves`](super::VolumeChunkRow::is_for_moves).
+    #[prost(bool, tag = "4")]
+    pub is_for_moves: bool,
 }
 
 /// A whole index is in the journal. Chunks that nothing in it names and that hold no record after
@@ -257,6 +260,9 @@ pub struct Checkpoint {
     /// The bytes that the clone's index maps to chunks of its base.
     #[prost(uint64, tag = "9")]
     pub borrowed: u64,
+    /// See [`VolumeRow::doubtful_bytes`](super::VolumeRow::doubtful_bytes).
+    #[prost(uint64, tag = "10")]
+    pub doubtful_bytes: u64,
 }
 
 /// Asks the owner for a snapshot, or withdraws that.

@@ -150,6 +150,9 @@ pub struct VolumeRow {
     /// Oldest first; empty if it has never been a copy. Since feature level 32.
     #[prost(message, repeated, tag = "46")]
     pub aliases: Vec<Alias>,
+    /// The bytes that the index of `root` holds in doubt. Since feature level 38.
+    #[prost(uint64, tag = "47")]
+    pub doubtful_bytes: u64,
 }
 
 /// What a provisioner keeps with a volume, so that it needs no state of its own.
@@ -426,6 +429,9 @@ pub struct VolumeChunkRow {
     /// The tick when the volume's own index ceased to need it; it is kept for snapshots. 0: it has not.
     #[prost(uint64, tag = "4")]
     pub dropped: u64,
+    /// It takes only moved data, so a record that is lost there has changed no block. Since feature level 38.
+    #[prost(bool, tag = "5")]
+    pub is_for_moves: bool,
 }
 
 impl VolumeChunkRow {

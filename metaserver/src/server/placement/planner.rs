@@ -1,6 +1,7 @@
 //! Decides what a chunk needs: repair, drain, transcode, compression, spread, compaction or rebalance. Both the executors' jobs and
 //! `bixi plan` come from [`Pool::job_for`].
 
+pub(crate) mod damage;
 mod device_classes;
 pub(crate) mod space;
 mod transcodes;
@@ -144,6 +145,7 @@ impl Pool {
         let leaving = row.shards.iter().filter(|shard| self.draining.contains(&shard.disk)).count();
         match moves::missing_indexes(row).len() {
             0 => (leaving > 0).then_some((why::DRAIN, leaving)),
+            _ if self.keeps_damaged_shards(row) => None,
             lacking => (row.shards.len() >= policy.needed()).then_some((why::REPAIR, lacking)),
         }
     }
@@ -153,7 +155,7 @@ impl Pool {
         let policy = row.redundancy.policy().filter(|_| is_movable(row))?;
         let lacking = moves::missing_indexes(row);
         if !lacking.is_empty() {
-            if row.shards.len() < policy.needed() {
+            if row.shards.len() < policy.needed() || self.keeps_damaged_shards(row) {
                 return None;
             }
             let near = self.copysets_for(row).and_then(|by_copyset| by_copyset.replace(row, &lacking));
@@ -162,7 +164,8 @@ impl Pool {
                 moves::plan(row, &self.domains, &Vec::from_iter(fitting.cloned()), &self.fill)
             };
             let targets = near.or_else(|| self.preferring_home(row, plan)).unwrap_or_default();
-            return Some(self.made(why::REPAIR, chunk, row, targets, &lacking));
+            let in_place = targets.is_empty().then(|| self.repair_in_place(chunk, row, policy)).flatten();
+            return Some(in_place.unwrap_or_else(|| self.made(why::REPAIR, chunk, row, targets, &lacking)));
         }
         let leaving: Vec<u32> =
             row.shards.iter().filter(|shard| self.draining.contains(&shard.disk)).map(|shard| shard.index).collect();

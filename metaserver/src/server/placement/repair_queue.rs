@@ -64,7 +64,8 @@ impl Refill {
             // A repair in progress still counts.
             self.bytes_left += row.sealed_len * pending.shards.len() as u64;
         }
-        let Some(spare) = spare(row, live) else { return };
+        // A chunk is also listed for a loss that matters, with all its shards.
+        let Some(spare) = spare(row, live).filter(|_| lacking > 0 || row.loss.is_none()) else { return };
         self.bytes_left += row.sealed_len * lacking;
         let next = self.next.entry(spare).or_default();
         next.insert(chunk.wrapping_sub(self.starts.get(&spare).copied().unwrap_or(0)));

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use platform::clock::Instant;
+use proto::damage::AskDamagedNames;
 use proto::keys;
 use proto::rows::{BlobRow, SessionRow};
 use proto::tree::query::CheckReport;
@@ -27,7 +28,13 @@ use crate::store::{FrozenState, StoreFault, Visit};
 /// Reports that are kept for their callers to fetch.
 const REPORTS_MAX: usize = 16;
 
-/// The tree bucket (none for the check of objects), and the number that the caller has given its check.
+pub(super) enum Check {
+    Objects,
+    Tree(BucketId),
+    DamagedNames(AskDamagedNames),
+}
+
+/// The tree bucket (none for the other checks), and the number that the caller has given its check.
 type CheckId = (Option<u64>, u64);
 
 /// A check is stopped when its caller has not asked for this long. One of 200 million objects takes an hour.
@@ -47,16 +54,17 @@ struct Running {
 
 impl Checks {
     /// Answers at once, with the report if the check has ended.
-    pub(super) fn poll(&self, context: &Context, id: CheckId) -> Result<Option<CheckReport>, StoreFault> {
+    pub(super) fn poll(&self, context: &Context, check: Check, number: u64) -> Result<Option<CheckReport>, StoreFault> {
         self.collect();
-        let check = self.reports.borrow().iter().find(|(known, _)| *known == id).map(|(_, report)| report.clone());
+        let id = (if let Check::Tree(bucket) = check { Some(bucket.0) } else { None }, number);
+        let report = self.reports.borrow().iter().find(|(known, _)| *known == id).map(|(_, report)| report.clone());
         let mut running = self.running.borrow_mut();
         match &*running {
             Some(running) if running.id == id => running.asked.set(context.platform.clock().now()),
-            None if check.is_none() => *running = Some(Running::start(context, id)?),
+            None if report.is_none() => *running = Some(Running::start(context, check, id)?),
             _ => {}
         }
-        Ok(check)
+        Ok(report)
     }
 
     fn collect(&self) {
@@ -74,25 +82,29 @@ impl Checks {
 }
 
 impl Running {
-    fn start(context: &Context, id: CheckId) -> Result<Running, StoreFault> {
+    fn start(context: &Context, check: Check, id: CheckId) -> Result<Running, StoreFault> {
         let (done, report) = oneshot::channel();
         let is_stopped = Arc::new(AtomicBool::new(false));
         let stop = Arc::clone(&is_stopped);
         let job = move |state: &dyn FrozenState| {
             let state = &Stoppable { state, is_stopped: &is_stopped };
-            let report = match id.0 {
+            let report = match check {
                 // A standby's tree with a half-applied diff is not checked. The caller keeps asking, and so eventually
                 // finds a moment between two diffs.
-                Some(bucket)
-                    if reader_tick(state, BucketId(bucket)).is_ok_and(|tick| tick.is_some_and(|tick| tick > 0)) =>
+                Check::Tree(bucket)
+                    if reader_tick(state, bucket).is_ok_and(|tick| tick.is_some_and(|tick| tick > 0)) =>
                 {
                     return;
                 }
-                Some(bucket) if reader_tick(state, BucketId(bucket)).is_ok_and(|tick| tick.is_some()) => {
+                Check::Tree(bucket) if reader_tick(state, bucket).is_ok_and(|tick| tick.is_some()) => {
                     CheckReport::default()
                 }
-                Some(bucket) => FrozenTree { state, bucket: BucketId(bucket) }.check(),
-                None => crate::apply::check::run(state),
+                Check::Tree(bucket) => FrozenTree { state, bucket }.check(),
+                Check::Objects => crate::apply::check::run(state),
+                Check::DamagedNames(ask) => match super::damaged_names::find(state, &ask) {
+                    Ok(names) => CheckReport { damaged: Some(names), ..CheckReport::default() },
+                    Err(error) => CheckReport { problem_count: 1, problems: vec![error.to_string()], ..CheckReport::default() },
+                },
             };
             // The report of a stopped check would say that the state cannot be read.
             if state.go_on().is_ok() {

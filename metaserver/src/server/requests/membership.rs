@@ -75,7 +75,9 @@ impl Membership {
         if is_known && !own.any(|row| row.state() == DiskState::In && !row.draining) {
             return Ok(Some("the replica's node is drained or was removed"));
         }
-        let has_another = group.iter().any(|(id, address)| split_address(address).0 == machine && *id != ask.replaces);
+        // The member at the same address is replaced in any case. A replica whose vote state is damaged may not know its id.
+        let stays = |id: &u64, address: &String| *id != ask.replaces && *address != ask.address;
+        let has_another = group.iter().any(|(id, address)| split_address(address).0 == machine && stays(id, address));
         let fitness =
             |address: &String| disks.values().find(|row| row.replica == *address).map(DiskRow::replica_fitness);
         let is_worse = |address: &String| fitness(&ask.address).is_some_and(|new| Some(new) < fitness(address));

@@ -26,7 +26,9 @@ use proto::tree::query::{AskTree, Question, TreeView};
 use types::ids::{BucketId, SessionId};
 
 use super::allowances::{Demands, REPORT_KEPT};
-use super::checks::Checks;
+use super::checks::{Check, Checks};
+use crate::apply::losses;
+use crate::server::scan::damaged_chunks;
 use super::drained::unless_backup_lacks_drain;
 use super::events::EventLeases;
 use super::exports::ExportQueries;
@@ -196,7 +198,18 @@ impl Queries {
             Ask::Usage(_) => ask::Usage::view(Box::pin(usage::all(context)).await?),
             Ask::Events(ask) => ask::Events::view(self.event_leases.answer(context, ask).await?),
             Ask::Transitions(_) => ask::Transitions::view(self.parts.transitions.take()),
-            Ask::CheckObjects(ask) => ask::CheckObjects::view(self.checks.poll(context, (None, ask.id))?),
+            Ask::CheckObjects(ask) => ask::CheckObjects::view(self.checks.poll(context, Check::Objects, ask.id)?),
+            Ask::DamagedChunks(ask) => {
+                ask::DamagedChunks::view(Box::pin(damaged_chunks::page(context, ask.after)).await?)
+            }
+            Ask::LossUsers(ask) => {
+                let users = context.read_tables(move |txn| losses::users(txn, &ask.losses)).await?;
+                ask::LossUsers::view(Some(Box::new(users)))
+            }
+            Ask::DamagedNames(ask) => {
+                let id = ask.id;
+                ask::DamagedNames::view(self.checks.poll(context, Check::DamagedNames(ask), id)?)
+            }
             Ask::AccessKey(AskAccessKey { access_key }) => {
                 let row = txn.get(&keys::access_key(&access_key))?;
                 ask::AccessKey::view(Vec::from_iter(row.map(|row| ListedAccessKey { access_key, row })))
@@ -350,7 +363,7 @@ impl Queries {
         let leases = &context.tree_leases;
         let view = match ask.question {
             Some(Question::Check(check)) => {
-                TreeView { check: self.checks.poll(context, (Some(bucket.0), check.id))?, ..TreeView::default() }
+                TreeView { check: self.checks.poll(context, Check::Tree(bucket), check.id)?, ..TreeView::default() }
             }
             Some(Question::RenewLease(_)) if context.level() < proto::level::READ_LEASES => {
                 TreeView::failed(Errno::Unsupported)

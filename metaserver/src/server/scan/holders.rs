@@ -40,6 +40,8 @@ pub(super) struct Holders {
     pub volume_snapshot_bytes: u64,
     pub volume_trash_bytes: u64,
     pub volume_dead_bytes: u64,
+    /// The volumes that have blocks in doubt.
+    pub doubtful_volumes: u64,
 }
 
 #[derive(Default)]
@@ -166,6 +168,7 @@ impl Counter {
             .flatten();
         let live = match row {
             Some(row) => {
+                holders.doubtful_volumes += u64::from(row.doubtful_bytes > 0);
                 let is_unwritten_clone = row.base_to_read().is_some();
                 let used = if is_unwritten_clone { 0 } else { row.used.saturating_sub(row.borrowed) };
                 let in_open = used.saturating_sub(current.logical);

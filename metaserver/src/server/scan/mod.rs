@@ -13,6 +13,7 @@
 
 pub(crate) mod backlog;
 mod damage;
+pub(crate) mod damaged_chunks;
 mod exposure;
 mod full;
 mod holders;
@@ -89,7 +90,8 @@ impl ChunkScan {
         let now = self.context.platform.clock().now();
         let counted_age_ms = counted.map_or(0, |at| now.saturating_since(at).as_millis() as u64);
         let space = holders.filter(|_| counted.is_some()).map(|holders| Box::new(chunks.sizes.view(&holders)));
-        Ok(StatusView { counted_age_ms, is_counting, space, ..status })
+        let doubtful_volumes = holders.map_or(0, |holders| holders.doubtful_volumes);
+        Ok(StatusView { counted_age_ms, is_counting, space, doubtful_volumes, ..status })
     }
 
     /// The work that frees space, and when the pass began that has found it.

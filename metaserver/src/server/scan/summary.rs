@@ -54,6 +54,7 @@ pub(super) struct ChunkSummary {
     colocated: u64,
     degraded: u64,
     lost: u64,
+    damaged: u64,
     /// Chunks whose health depends on what undecided disks turn out to be.
     unknown: u64,
     bad_shards: u64,
@@ -84,8 +85,13 @@ impl ChunkSummary {
         let written_bytes = if row.state() == ChunkState::Open { len } else { row.logical_len() };
         self.live_bytes += if row.of_volume { row.live_bytes.min(written_bytes) } else { row.live_bytes };
         self.exposure.add(&disks, policy.needed());
-        if disks.len() + undecided.count() < policy.needed() {
+        let needs_damaged = row.needs_damaged_shards(|disk| readable.entries.contains_key(&disk));
+        if disks.len() + undecided.count() < policy.needed() && !needs_damaged {
             self.lost += 1;
+        } else if row.has_harmful_loss() || needs_damaged && row.loss.is_none() {
+            self.damaged += 1;
+        } else if needs_damaged {
+            self.degraded += 1;
         } else if disks.len() >= policy.needed() && disks.len() + pending.count() < policy.shards() {
             self.degraded += 1;
         } else if disks.len() < policy.shards() {
@@ -109,13 +115,14 @@ impl ChunkSummary {
 
     /// Updates this summary of all chunks by a newer one, which covers every damaged chunk and all those of some `disks`.
     pub(super) fn correct(&mut self, newer: &ChunkSummary, disks: &[u64]) {
-        let all = self.healthy + self.colocated + self.degraded + self.lost + self.unknown;
-        let whole = all.saturating_sub(newer.degraded + newer.lost + newer.unknown);
+        let all = self.healthy + self.colocated + self.unwell();
+        let whole = all.saturating_sub(newer.unwell());
         // Chunks that were repaired meanwhile are taken to be placed like most of the others.
         self.healthy =
             if self.colocated > self.healthy { self.healthy.min(whole) } else { whole.saturating_sub(self.colocated) };
         self.colocated = whole - self.healthy;
         (self.degraded, self.lost, self.bad_shards) = (newer.degraded, newer.lost, newer.bad_shards);
+        self.damaged = newer.damaged;
         self.unknown = newer.unknown;
         self.survives = self.survives.into_iter().chain(newer.survives).min();
         self.exposure.merge(&newer.exposure);
@@ -131,7 +138,11 @@ impl ChunkSummary {
     }
 
     pub(super) fn has_damage(&self) -> bool {
-        self.degraded + self.lost + self.unknown > 0
+        self.unwell() > 0
+    }
+
+    fn unwell(&self) -> u64 {
+        self.degraded + self.lost + self.damaged + self.unknown
     }
 
     /// The fields of a status that count chunks.
@@ -141,6 +152,7 @@ impl ChunkSummary {
             crowded: self.colocated,
             degraded: self.degraded,
             lost: self.lost,
+            damaged: self.damaged,
             unknown: Some(self.unknown),
             bad_shards: self.bad_shards,
             live_bytes: self.live_bytes,

@@ -57,7 +57,7 @@ impl ChunkSet {
         ChunkSet(vec![Union { only: Some(ChunkState::Open), ..Union::of(vec![vec![table::OPEN_CHUNK]]) }])
     }
 
-    /// Sealed chunks that lack a shard or have a pending move.
+    /// Sealed chunks that lack a shard, have a pending move, or have lost bytes that matter.
     pub(crate) fn missing() -> ChunkSet {
         ChunkSet(vec![Union::of(vec![vec![table::MISSING]])])
     }

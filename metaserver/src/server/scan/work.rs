@@ -133,7 +133,7 @@ fn wait_before_planning(row: &ChunkRow, pool: &Pool) -> Option<Wait> {
     let leaves = row.shards.iter().any(|shard| pool.draining.contains(&shard.disk) && is_needed(row, shard.disk));
     let sound = row.shards.iter().filter(|shard| !shard.bad && pool.space.contains_key(&shard.disk)).count();
     let lacks = has_bytes && sound < row.redundancy.policy()?.shards();
-    if !leaves && !lacks || pool.urgent_need(row).is_some() {
+    if !leaves && !lacks || pool.urgent_need(row).is_some() || pool.keeps_damaged_shards(row) {
         None
     } else if is_open {
         Some(Wait::Seal)

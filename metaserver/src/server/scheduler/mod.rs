@@ -41,6 +41,7 @@ use super::context::Context;
 use super::error::MetaServerError;
 use super::inventory::InventoryChecker;
 use super::placement::copysets::SCATTER_WIDTH;
+use super::placement::planner::damage::on_loss;
 use super::placement::planner::why_pending;
 use super::placement::repair_queue::Progress;
 use super::scan::ChunkScan;
@@ -166,7 +167,7 @@ impl Scheduler {
             return Ok(Vec::new());
         }
         self.scan.keep_going().await?;
-        self.repairs.refresh().await?;
+        self.repairs.refresh(&*self.allocator.pool()?).await?;
         let now = self.context.platform.clock().now();
         let slow_disks = self.context.verdicts().slow_disks().clone();
         let mut batch = Batch::new(executor, &self.allocator.pool()?, &self.plan, &self.leases, slow_disks, now);
@@ -210,12 +211,13 @@ impl Scheduler {
         self.leases.borrow_mut().insert(LeaseKey::Move { chunk, id }, chosen.lease.clone());
         let spares_reserve = compresses && self.context.platform.injected(InjectedBug::CompressionSparesReserve);
         let frees_room = planned.reserved_as.is_some() && !spares_reserve;
-        Ok(Some(Job { chunk: chunks.into_iter().next(), rank, frees_room, ..Job::default() }))
+        let on_loss = chunks.first().map_or(0, |entry| on_loss(&entry.row, self.context.level()).into());
+        Ok(Some(Job { chunk: chunks.into_iter().next(), rank, frees_room, on_loss, ..Job::default() }))
     }
 
     /// Answers the owner of a volume that wants to empty a chunk, or has done so.
     pub(crate) fn admit_volume_compaction(&self, ask: AskToCompact) -> Result<bool, MetaServerError> {
-        let AskToCompact { chunk, live_bytes } = ask;
+        let AskToCompact { chunk, live_bytes, .. } = ask;
         let now = self.context.platform.clock().now();
         let pool = self.allocator.pool()?;
         let mut leases = self.leases.borrow_mut();
@@ -225,7 +227,7 @@ impl Scheduler {
             return Ok(false);
         };
         row.live_bytes = live_bytes.min(row.logical_len());
-        let Some(job) = pool.volume_compaction_for(chunk, &row).filter(|job| !job.lacks_room) else { return Ok(false) };
+        let Some(job) = pool.volume_compaction_for(ask, &row).filter(|job| !job.lacks_room) else { return Ok(false) };
         let fits_beside = |more: u64| pool.has_room_for(&job, promised + more, |_| 0);
         Ok(leases.volumes.admit(chunk, Demand::new(job.bytes, &row, now), fits_beside))
     }
@@ -301,7 +303,7 @@ impl Scheduler {
     }
 
     pub(crate) async fn repair_progress(&self) -> Result<Progress, MetaServerError> {
-        self.repairs.refresh().await?;
+        self.repairs.refresh(&*self.allocator.pool()?).await?;
         Ok(self.repairs.progress(self.leases.borrow().repairs() as u64))
     }
 

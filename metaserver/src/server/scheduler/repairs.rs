@@ -13,7 +13,7 @@ use crate::apply::chunks::awaits_shortening;
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::server::placement::moves;
-use crate::server::placement::planner::ChunkJob;
+use crate::server::placement::planner::{ChunkJob, Pool};
 use crate::server::placement::repair_queue::{Progress, QueueKey, Refill, RepairQueue};
 use crate::server::scan::refresh::{Refreshed, Refresher};
 use crate::server::scan::walk::{ChunkSet, PAUSE_FACTOR, Visitor, Walk, Walked};
@@ -61,7 +61,7 @@ impl Repairs {
     }
 
     /// Starts a refill of the queue if one is due.
-    pub(super) async fn refresh(self: &Rc<Self>) -> Result<(), MetaServerError> {
+    pub(super) async fn refresh(self: &Rc<Self>, pool: &Pool) -> Result<(), MetaServerError> {
         let begin = || {
             let now = self.context.platform.clock().now();
             let mut queue = self.queue.borrow_mut();
@@ -69,7 +69,7 @@ impl Repairs {
             if !queue.is_old(now) || self.last_refill.get().is_some_and(|last| !last.has_paused(pause, now)) {
                 return Ok(None);
             }
-            let refiller = Refiller { working: self.context.disk_states()?.working, refill: queue.begin_refill(now) };
+            let refiller = Refiller { pool: pool.clone(), working: self.context.disk_states()?.working, refill: queue.begin_refill(now) };
             Ok(Some(Walk::new(&self.context, ChunkSet::missing(), refiller)))
         };
         self.refresher.refresh(&self.context, self, begin).await
@@ -180,12 +180,15 @@ impl Refreshed for Repairs {
 }
 
 pub(crate) struct Refiller {
+    pool: Pool,
     working: BTreeSet<u64>,
     refill: Refill,
 }
 
 impl Visitor for Refiller {
     fn visit(&mut self, chunk: u64, row: &ChunkRow) {
-        self.refill.add(chunk, row, |disk| self.working.contains(&disk));
+        if !self.pool.keeps_damaged_shards(row) {
+            self.refill.add(chunk, row, |disk| self.working.contains(&disk));
+        }
     }
 }

@@ -68,7 +68,15 @@ impl Fences<'_> {
         {
             return Some(Decision { len: 0, keep: Vec::new(), is_proven: unanswered == 0 });
         }
-        let mut decision = decide(self.policy, self.confirmed(), answers, unanswered)?;
+        let decided = decide(self.policy, self.confirmed(), answers, unanswered);
+        let cuts_committed = decided.as_ref().is_some_and(|decision| !self.holds_committed(decision.len));
+        if cuts_committed && unanswered == 0 && self.context.level() >= level::BOUNDED_DAMAGE {
+            // Committed bytes are lost, and no further answer can come. Only a sealed chunk can be repaired, moved and freed.
+            let len = self.policy.shard_len(self.row.committed_len, self.row.cell_size);
+            let keep = answers.iter().filter(|answer| answer.len >= len).map(|answer| answer.placement).collect();
+            return Some(Decision { len, keep, is_proven: true });
+        }
+        let mut decision = decided?;
         if platform.injected(InjectedBug::SealTakesLongest) {
             decision.len = answers.iter().map(|answer| answer.len).max()?;
         }

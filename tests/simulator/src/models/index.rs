@@ -116,7 +116,7 @@ macro_rules! ensure {
 
 /// Runs a seed. Fails with a description of how the index differed from the map.
 pub fn run(seed: u64) -> Result<(), String> {
-    let stored = Stored { root: IndexRoot { pages: vec![], live: vec![] }, sequence: 0 };
+    let stored = Stored { root: IndexRoot::default(), sequence: 0 };
     let mut story = Story {
         draw: Draw::new(seed ^ 0x0069_6e64_6578),
         index: Index::default(),

@@ -13,6 +13,7 @@ mod nodes;
 mod repair_share;
 mod repairs;
 mod seals;
+mod sectors;
 mod seeds;
 mod sick;
 mod story;

@@ -38,7 +38,9 @@ impl Pool {
         if self.level < level::TRANSCODE {
             return None;
         }
-        let is_full = row.logical_len() >= row.capacity / TRANSCODE_FILL;
+        // A hole would cost stripes the bytes beside it.
+        let may_stripe = row.loss.is_none();
+        let is_full = may_stripe && row.logical_len() >= row.capacity / TRANSCODE_FILL;
         let bytes = |policy: Redundancy| {
             policy.shard_len(row.stored_len(), row.cell_size).saturating_mul(policy.shards() as u64)
         };
@@ -46,6 +48,7 @@ impl Pool {
         let then = match (wanted, row.target_redundancy.and_then(|target| target.policy())) {
             (Some(wanted), _) if is_full => wanted,
             (Some(wanted), _) => wanted.small().policy,
+            (None, _) if !may_stripe => return None,
             (None, Some(then)) if (is_full || self.wants_every_byte(chunk, row)) && bytes(then) < bytes(now) => then,
             _ => return None,
         };

@@ -38,7 +38,8 @@ impl Server {
         let objects = gateways::objects(&meta, &chunks, &registered.cluster, registered.policy, registered.voters);
         let gateway = Rc::new(Gateway::new(&platform, objects.clone(), Default::default(), Stop::default()));
         platform.spawn_worker(ReadinessWatch { meta: meta.clone(), gateway: gateway.clone() });
-        let monitor = Monitor::start(&meta, storage.working_disks());
+        let replicas = storage.replicas.clone();
+        let monitor = Monitor::start(&meta, storage.working_disks(), move || replicas.stopped());
         let stack = ClientStack { meta, chunks, objects };
         let registries = gateways::spawn_volumes(&stack, &[], &node.naming.node).await.expect("it runs");
         storage.node_service.as_ref().expect("a node").volumes.get_or_init(|| registries.forwarded_calls(4 << 20));
