@@ -10,6 +10,7 @@ Promise: only mounts, loop devices and processes that this module made are undon
 
 import os
 import pathlib
+import re
 import shutil
 import socket
 import subprocess
@@ -160,6 +161,13 @@ class Devices:
     def fail(self, disk: int, what: str, count="all") -> None:
         """`what`: read, write or flush. They answer EIO."""
         self.command(f"fail {disk} {what} {count}")
+
+    def bad_sector(self, disk: int, path: pathlib.Path, offset: int) -> None:
+        """The block of a file at `offset` answers EIO until it is written. Call `remount` to empty the page cache."""
+        extents = re.findall(r"^ *\d+: *(\d+)\.\. *(\d+): *(\d+)\.\.", run("filefrag", "-s", "-e", "-b4096", path), re.MULTILINE)
+        block = offset // 4096
+        (place,) = [int(start) + block - int(first) for first, last, start in extents if int(first) <= block <= int(last)]
+        self.command(f"bad-sector {disk} {place * 4096}")
 
     def failed(self, disk: int) -> int:
         """How many operations of the disk were failed so far."""

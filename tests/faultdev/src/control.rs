@@ -4,6 +4,7 @@
 //! record on | record off          the stream; off when it lies in the file
 //! mark TEXT                       a mark in the stream
 //! fail DISK read|write|flush N    the next N of them fail with EIO; N = all: every one
+//! bad-sector DISK OFFSET          reads of that byte fail with EIO until it is written
 //! delay DISK MILLISECONDS         each operation takes that much longer
 //! freeze DISK | thaw DISK         nothing is answered in between
 //! heal DISK                       no fault any more
@@ -73,6 +74,10 @@ fn carry_out(line: &str, disks: &[Disk], stream: &Stream) -> Option<io::Result<S
                 "write" => faults.writes = count,
                 _ => faults.flushes = count,
             });
+        }
+        ("bad-sector", [offset]) => {
+            let offset = offset.parse().ok()?;
+            disk.with_faults(|faults| faults.unreadable.insert(offset));
         }
         ("delay", [milliseconds]) => {
             let delay = Duration::from_millis(milliseconds.parse().ok()?);

@@ -3,6 +3,7 @@
 //! A disk executes one operation at a time, as cheap disks do. So a delay holds up the operations queued behind it, and
 //! a frozen disk answers nothing until it is thawed.
 
+use std::collections::BTreeSet;
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -31,6 +32,8 @@ pub struct Faults {
     pub flushes: u64,
     pub delay: Duration,
     pub is_frozen: bool,
+    /// The offsets of bytes that cannot be read until they are written.
+    pub unreadable: BTreeSet<u64>,
     /// Operations that were failed so far.
     pub failed: u64,
 }
@@ -150,6 +153,9 @@ impl Shared {
 
     fn read(&self, offset: u64, len: u32) -> io::Result<Vec<u8>> {
         self.maybe_fail(|faults| &mut faults.reads)?;
+        if self.lock().unreadable.range(offset..offset + u64::from(len)).next().is_some() {
+            return Err(io::Error::other("a bad sector"));
+        }
         let mut bytes = vec![0; len as usize];
         let mut filled = 0;
         while filled < bytes.len() {
@@ -164,6 +170,7 @@ impl Shared {
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         self.maybe_fail(|faults| &mut faults.writes)?;
+        self.lock().unreadable.retain(|at| !(offset..offset + data.len() as u64).contains(at));
         self.stream.record(b'w', self.index, offset, data, || self.file.write_all_at(data, offset))
     }
 
