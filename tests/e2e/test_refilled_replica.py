@@ -47,9 +47,7 @@ DAMAGES = {
     "log gone": lambda directory: remove(directory, ("log-",)),
     "rotten ballot": lambda directory: flip(directory / "ballot", 9),
     "everything but the identity gone": lambda directory: remove(directory, ("log-", "ballot", "state-", "ahead")),
-    "state that cannot be opened": lambda directory: (
-        directory / (directory / "state-current").read_text() / "CURRENT"
-    ).write_text("MANIFEST-none\n"),
+    "state that cannot be opened": lambda directory: next(directory.glob("state-*/MANIFEST-*")).write_text("none"),
 }
 
 

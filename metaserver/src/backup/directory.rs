@@ -8,6 +8,7 @@ use proto::operations::Command;
 
 use super::BackupError;
 use super::frames::{FrameReader, FrameWriter};
+use crate::consensus::bad_sectors::read_small_file;
 use crate::consensus::salvage::LogPosition;
 use crate::store::page::rows_of;
 use crate::store::row_hash::RowHash;
@@ -59,7 +60,7 @@ impl Reach {
 impl BackupDirectory {
     /// `None` if the directory has no label.
     pub async fn open(disk: &Disk) -> Result<Option<BackupDirectory>, BackupError> {
-        let Some(bytes) = disk.read_file(LABEL).await? else { return Ok(None) };
+        let Some(bytes) = read_small_file(disk, LABEL).await? else { return Ok(None) };
         let file = disk.path().join(LABEL).display().to_string();
         let label =
             backup_frame::decode(0, &bytes).map_err(|error| BackupError::Damaged { file, why: error.to_string() })?;

@@ -6,6 +6,7 @@ use proto::Encodable;
 use proto::disk::backup_frame;
 
 use super::BackupError;
+use crate::consensus::bad_sectors::read_around_damage;
 
 pub struct FrameWriter {
     file: File,
@@ -43,6 +44,7 @@ impl FrameWriter {
 }
 
 pub(super) struct FrameReader {
+    disk: Disk,
     file: File,
     path: String,
     backup: u64,
@@ -54,6 +56,7 @@ impl FrameReader {
     pub(super) async fn open(disk: &Disk, name: &str, backup: u64) -> Result<FrameReader, DiskError> {
         let file = disk.open(name, Open::Existing).await?;
         Ok(FrameReader {
+            disk: disk.clone(),
             len: file.len().await?,
             file,
             path: disk.path().join(name).display().to_string(),
@@ -69,10 +72,10 @@ impl FrameReader {
         }
         let start = self.at;
         self.at += BLOCK as u64;
-        let mut bytes = self.file.read_at(start, BLOCK).await?;
+        let mut bytes = read_around_damage(&self.disk, &self.file, start, BLOCK).await?;
         let len = backup_frame::len_of(&bytes).map_err(|error| self.damaged(format!("at byte {start}: {error}")))?;
         if len > BLOCK {
-            bytes = self.file.read_at(start, len).await?;
+            bytes = read_around_damage(&self.disk, &self.file, start, len).await?;
         }
         let message = backup_frame::decode(self.backup, &bytes);
         let message = message.map_err(|error| self.damaged(format!("at byte {start}: {error}")))?;

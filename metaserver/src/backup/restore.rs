@@ -22,6 +22,7 @@ use crate::apply::recovery::NewIncarnation;
 use crate::apply::txn::{Row, Txn};
 use crate::consensus::failed_entry::at_entry;
 use crate::consensus::salvage::{LogPosition, LogTail, applied_position, found_group, log_tail, note_applied};
+use crate::store::memory::MemoryStore;
 use crate::store::page::push_row;
 use crate::store::staged::StagedState;
 use crate::store::{StateStore, StoreFault};
@@ -47,7 +48,8 @@ pub struct Founder<'a> {
 }
 
 impl StoppedReplica {
-    /// Reads the replica whose log is in `disk`. `None` if it held no cluster before the entry `stop_before`.
+    /// Reads the replica whose log is in `disk`. `None` if it held no cluster before the entry `stop_before`. Fails if it held
+    /// none before its damage.
     pub async fn read(
         disk: &Disk,
         store: &StateStore,
@@ -66,7 +68,20 @@ impl StoppedReplica {
             })
         };
         let cluster = Txn::new(store).get::<ClusterRow>(&keys::cluster())?.or_else(in_log);
+        if let (None, Some(damage)) = (&cluster, &damage) {
+            return Err(StoreFault(format!("{damage}, and nothing before that can be recovered")));
+        }
         Ok(cluster.map(|cluster| StoppedReplica { store: store.clone(), cluster, selection, damage, tail }))
+    }
+
+    /// Like [`StoppedReplica::read`], but without its state. That is enough while the log still begins with the cluster.
+    pub async fn read_log_alone(disk: &Disk, stop_before: Option<u64>) -> Option<StoppedReplica> {
+        StoppedReplica::read(disk, &StateStore::in_memory(MemoryStore::default()), stop_before).await.ok()?
+    }
+
+    /// Reads all rows of its state, and fails if some are damaged.
+    pub fn check_rows(&self) -> Result<(), StoreFault> {
+        self.store.scan(&[], None, &mut |_, _| true)
     }
 
     /// The disks that its state knows, without those that only its log names.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use platform::disk::Disk;
+use platform::fault::DiskFault;
 use platform::sim::{SimOptions, Simulation};
 use proto::backup::{BackupLabel, BackupPage, BackupSnapshot, LogBatch};
 
@@ -16,12 +17,16 @@ use crate::store::page::push_row;
 const SNAPSHOT: &str = "snapshot-000000000000000a";
 const FIRST_ENTRIES: &str = "entries-0000000000000008";
 const LAST_ENTRIES: &str = "entries-000000000000000e";
+const HOST: &str = "host";
 const FRAME: usize = 4096;
 
 /// A snapshot at 10 of two pages, and two files of three batches with two entries each, up to 20.
 fn with_backup(story: impl AsyncFnOnce(Disk, BackupDirectory) + 'static) {
-    let simulation = Simulation::new(1, SimOptions::default());
-    let disk = simulation.platform().open_disk(Path::new("/backup")).expect("a disk");
+    with_backup_in(&Simulation::new(1, SimOptions::default()), story);
+}
+
+fn with_backup_in(simulation: &Simulation, story: impl AsyncFnOnce(Disk, BackupDirectory) + 'static) {
+    let disk = simulation.node(HOST).open_disk(Path::new("/backup")).expect("a disk");
     let run = async move {
         let label = BackupLabel { cluster: 1, incarnation: 0, backup: 7 };
         let backup = BackupDirectory::create(&disk, label).await.expect("a label");
@@ -114,4 +119,22 @@ fn a_selection_ends_just_before_its_index_also_within_a_batch() {
             assert_eq!(selection.reaches_the_stop(), index <= 21);
         }
     });
+}
+
+#[test]
+fn an_unreadable_sector_is_damage_like_any_other() {
+    for (file, frame, end) in
+        [(LAST_ENTRIES, 2, Some((18, false))), (LAST_ENTRIES, 1, Some((16, true))), (SNAPSHOT, 1, None)]
+    {
+        let simulation = Simulation::new(1, SimOptions::default());
+        let faults = simulation.clone();
+        with_backup_in(&simulation, async move |_, backup| {
+            let offset = (frame * FRAME) as u64;
+            faults.disk_fault(HOST, "/backup", DiskFault::BadSector { file: file.into(), offset });
+            match end {
+                Some(end) => assert_eq!(end_of(&backup).await, end),
+                None => assert!(backup.check().await.is_err_and(|error| error.to_string().contains("at byte 4096"))),
+            }
+        });
+    }
 }

@@ -11,7 +11,9 @@ use raft::prelude::{Entry, Message, MessageType};
 use raft::{SnapshotStatus, StateRole};
 
 use super::log::LogEntry;
-use super::replica::{Core, Input, PendingReply, ReadWaiter, Replica, ReplicaError, ToPersist, Waiter};
+use super::replica::{
+    COMMAND_BYTES_MAX, Core, Input, PendingReply, ReadWaiter, Replica, ReplicaError, ToPersist, Waiter,
+};
 use super::storage::SharedEntry;
 use super::{backlog, entry_moves};
 use crate::store::StoreFault;
@@ -80,6 +82,10 @@ impl Replica {
                 Input::Snapshot(message, staged) => self.step_snapshot(core, *message, staged),
                 Input::Propose(data, waiter) => proposals.push((data, waiter)),
                 Input::Read(waiter) => reads.push(waiter),
+                // The entry holds the address twice.
+                Input::Change(change) if change.context.len() > COMMAND_BYTES_MAX / 2 => {
+                    tracing::warn!("a replica with an address of {} bytes is not admitted", change.context.len());
+                }
                 Input::Change(change) => {
                     let context = change.context.clone();
                     if let Err(error) = core.raw.propose_conf_change(context, change) {

@@ -3,10 +3,17 @@
 //! A panic in `apply` stops the replica and not the process. A node applies its log as it starts, so a process that ended
 //! there could never hear of the recovery that leaves the entry out. The state stays sound, because `apply` changes only
 //! its transaction, which the caller drops.
+//!
+//! An entry that reads damaged rows is no such entry: the other replicas apply it (`damaged_state`).
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use crate::store::StoreFault;
+
+/// What an operator does about a damaged replica that no other can refill.
+pub const REMEDY_FOR_DAMAGE: &str = "If no majority of sound replicas is left to refill it, stop the server and run `bixi meta \
+                                     recover DIR...`, with `--from BACKUP` if there is a backup of the metadata; see \
+                                     docs/runbooks/replica-damaged.md";
 
 /// Runs a step of applying the entry at `index`. After an error the caller must not write its transaction.
 pub(crate) fn at_entry<T>(index: u64, step: impl FnOnce() -> Result<T, StoreFault>) -> Result<T, StoreFault> {
@@ -19,6 +26,9 @@ pub(crate) fn at_entry<T>(index: u64, step: impl FnOnce() -> Result<T, StoreFaul
             format!("the program has panicked: {}", message.unwrap_or("there is no message"))
         }
     };
+    if StoreFault(why.clone()).is_damage() {
+        return Err(StoreFault(format!("{why}. Log entry {index} needs them. {REMEDY_FOR_DAMAGE}")));
+    }
     Err(StoreFault(format!(
         "log entry {index} cannot be applied: {why}. If every replica fails at this entry, stop all nodes and run \
          `bixi meta recover DIR... --stop-before {index}`; see docs/runbooks/entry-fails.md"

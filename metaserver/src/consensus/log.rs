@@ -3,7 +3,7 @@
 //! Each write begins on a fresh 4 KiB block, so no flushed block is ever rewritten. Every segment begins with a hard
 //! state. On opening, a bad record whose sequence is at or below a later record's durable mark is rot: the replica must
 //! not vote until its peers have refilled it. Any other bad record ends the log; whether it may have been acknowledged
-//! is what [`Tail`] says.
+//! is what [`Tail`] says. A block that cannot be read is a bad record like any other.
 //!
 //! `segments` knows which file holds which entries, and trims or archives those that the state no longer needs.
 
@@ -14,11 +14,13 @@ mod scan;
 pub(super) mod segments;
 pub(super) mod spares;
 
+use std::path::PathBuf;
 use std::rc::Rc;
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use platform::buffer::{BLOCK, Buffer};
+use platform::disk::bad_sectors::FILLER;
 use platform::disk::{Disk, DiskError, File, Open};
 use platform::injected::{InjectedBug, InjectedBugs};
 use proto::disk::log_record::{LogKind, LogRecord, RecordData, record_len};
@@ -27,9 +29,10 @@ use thiserror::Error;
 use types::ids::StoreId;
 
 pub use self::content::Tail;
-use self::content::block_payload;
+use self::content::{Content, block_payload};
 use self::prewrite::PrewriteState;
-use self::scan::Scan;
+use self::read::read_file;
+use self::scan::{AtRot, Place, Scan};
 use self::segments::{Segments, name, number_of};
 use self::spares::Spares;
 
@@ -40,17 +43,21 @@ const FIRST_INDEX: u64 = 1;
 #[derive(Debug, Error)]
 pub enum LogError {
     /// A record that was flushed is damaged.
-    #[error("raft log of {store} is rotten at record {sequence}: {later} vouches for it")]
+    #[error("{} is damaged at byte {offset}: record {sequence} is gone, and {later} vouches for it", file.display())]
     Rot {
-        store: StoreId,
+        file: PathBuf,
+        /// Of the block that could not be read, or else of the one in which the record begins.
+        offset: u64,
         /// The missing record.
         sequence: u64,
         /// A later record whose durable mark covers it.
         later: u64,
     },
     /// Records of another replica, or of another incarnation of this one.
-    #[error("raft log of {store} holds records of {found}")]
+    #[error("{} is the raft log of {store}, but holds a record of {found} at byte {offset}", file.display())]
     Foreign {
+        file: PathBuf,
+        offset: u64,
         /// The expected store.
         store: StoreId,
         /// The store named in the record.
@@ -93,6 +100,19 @@ pub struct Recovered {
     pub tail: Tail,
     /// Sequence of the last record.
     pub sequence: u64,
+    /// Where the next record should have been, for messages.
+    pub end: String,
+}
+
+impl Recovered {
+    /// Describes the loss if the log ends before `flushed_sequence`, unless a state that ends with `applied` is further.
+    pub(super) fn lost_end(&self, flushed_sequence: u64, applied: u64) -> Option<String> {
+        let Recovered { sequence, end, .. } = self;
+        let last_index = self.entries.last().map_or(0, |last| last.index).max(self.vote.commit);
+        let text =
+            || format!("the log ends with record {sequence} at {end}, but record {flushed_sequence} was flushed");
+        (flushed_sequence > *sequence && applied <= last_index.max(FIRST_INDEX)).then(text)
+    }
 }
 
 /// The identity of a log and the layout of its segments.
@@ -122,6 +142,8 @@ pub struct LogWriter {
     /// The next write begins with a cut of all entries.
     voids_entries: bool,
     allows_stamps: bool,
+    /// The blocks that could not be read at the opening.
+    unreadable: Vec<Place>,
     ahead: Rc<PrewriteState>,
     /// Injected bug: writes are not flushed.
     unflushed: bool,
@@ -143,6 +165,15 @@ impl LogWriter {
     /// incarnation of the replica and are ignored. Fails with `Rot` if flushed records are damaged, with `Foreign` if
     /// they belong to another replica, or with a disk error.
     pub async fn open(disk: Disk, config: LogConfig) -> Result<(LogWriter, Recovered), LogError> {
+        LogWriter::open_with(disk, config, AtRot::Fail).await
+    }
+
+    /// Like [`LogWriter::open`], but a log with rot begins behind it. The caller must check that its state reaches there.
+    pub(super) async fn open_behind_rot(disk: Disk, config: LogConfig) -> Result<(LogWriter, Recovered), LogError> {
+        LogWriter::open_with(disk, config, AtRot::Skip).await
+    }
+
+    async fn open_with(disk: Disk, config: LogConfig, at_rot: AtRot) -> Result<(LogWriter, Recovered), LogError> {
         let LogConfig { store, first_segment, segment_size, injected } = config;
         let names = disk.list().await?;
         let mut numbers: Vec<u64> = names.iter().filter_map(|name| number_of(name)).collect();
@@ -150,11 +181,12 @@ impl LogWriter {
         numbers.sort_unstable();
         let next = numbers.last().map_or(1, |last| last + 1).max(first_segment);
         numbers.retain(|number| *number >= first_segment);
-        let mut scan = Scan::new(store, injected);
+        let mut scan = Scan::new(&disk, store, at_rot, injected);
         for number in &numbers {
             scan.segment(&disk, *number).await?;
         }
         let content_end = scan.content_end;
+        let unreadable = scan.unreadable.clone();
         let found = scan.finish()?;
         // Writes of a killed process may still be in a volatile cache. From here on they count as durable and may be
         // acknowledged, so flush them. Also cut off the unused blocks, so that later starts need not read them,
@@ -184,6 +216,7 @@ impl LogWriter {
             last_index,
             voids_entries: false,
             allows_stamps: false,
+            unreadable,
             ahead,
             unflushed: injected.has(InjectedBug::LogNotFlushed),
         };
@@ -196,15 +229,50 @@ impl LogWriter {
         store: StoreId,
         first_segment: u64,
     ) -> Result<(Recovered, Option<LogError>), LogError> {
-        let mut scan = Scan::up_to_rot(store);
+        let scan = LogWriter::scan(disk, store, first_segment, AtRot::Stop).await?;
+        let rot = scan.rot();
+        Ok((scan.finish()?.recovered, rot))
+    }
+
+    /// Reads what follows the last rot of a log, and changes nothing.
+    pub(super) async fn read_suffix(disk: &Disk, store: StoreId, first_segment: u64) -> Result<Recovered, LogError> {
+        Ok(LogWriter::scan(disk, store, first_segment, AtRot::Skip).await?.finish()?.recovered)
+    }
+
+    async fn scan(disk: &Disk, store: StoreId, first_segment: u64, at_rot: AtRot) -> Result<Scan, LogError> {
+        let mut scan = Scan::new(disk, store, at_rot, InjectedBugs::default());
         // Their names sort as their numbers do.
         for number in disk.list().await?.iter().filter_map(|name| number_of(name)) {
             if number >= first_segment {
                 scan.segment(disk, number).await?;
             }
         }
-        let rot = scan.rot();
-        Ok((scan.finish()?.recovered, rot))
+        Ok(scan)
+    }
+
+    /// The store that the newest segment with records names, and a `first_segment` that leaves other stores out.
+    pub(super) async fn newest_incarnation(disk: &Disk) -> Result<Option<(StoreId, u64)>, LogError> {
+        let mut newest = None;
+        for number in disk.list().await?.iter().rev().filter_map(|name| number_of(name)) {
+            let bytes = Content::of(read_file(disk, &name(number)).await?, number).bytes;
+            let starts = (0..bytes.len()).step_by(block_payload(number));
+            let mut records = starts.filter_map(|at| LogRecord::decode(&bytes[at..]).ok());
+            let Some((record, _)) = records.find(|(record, _)| record.segment == number) else { continue };
+            if *newest.get_or_insert(record.store) != record.store {
+                return Ok(newest.map(|store| (store, number + 1)));
+            }
+        }
+        Ok(newest.map(|store| (store, 0)))
+    }
+
+    /// Overwrites the blocks that could not be read, before anything is appended. A weak sector may be readable again at a later
+    /// start, and its records have the sequences of those that are written now. The write also makes the drive replace it.
+    pub(super) async fn overwrite_unreadable(&mut self) -> Result<(), LogError> {
+        for Place { segment, offset } in std::mem::take(&mut self.unreadable) {
+            let file = self.disk.open(&name(segment), Open::Existing).await?;
+            file.write_durable_at(offset, vec![Buffer::copy_of(&[FILLER; BLOCK]).freeze()]).await?;
+        }
+        Ok(())
     }
 
     /// One more than the highest segment number in `disk`.
@@ -352,6 +420,8 @@ impl LogWriter {
 
 #[cfg(test)]
 mod archive_tests;
+#[cfg(test)]
+mod bad_sector_tests;
 #[cfg(test)]
 mod flips;
 #[cfg(test)]

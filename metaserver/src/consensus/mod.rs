@@ -12,10 +12,12 @@ mod backlog;
 mod backup_feed;
 mod backup_progress;
 mod bad_marks;
+pub(crate) mod bad_sectors;
 mod catch_up;
+mod damaged_state;
 mod entry_moves;
 mod event_loop;
-pub(crate) mod failed_entry;
+pub mod failed_entry;
 mod local_rows;
 pub mod log;
 mod membership;
@@ -38,6 +40,7 @@ mod state_hash;
 mod storage;
 mod timers;
 mod transport;
+mod vote_file;
 
 #[cfg(test)]
 mod tests;

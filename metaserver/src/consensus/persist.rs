@@ -19,9 +19,8 @@ use super::log::spares::is_room_short;
 use super::log::{LogError, LogWriter};
 use super::replica::{Core, Input, Replica, ToPersist};
 use super::transport;
+use super::vote_file::VOTE_STATE;
 
-/// The name of the vote state file (`proto::disk::vote_state`).
-pub(super) const VOTE_STATE: &str = "ballot";
 /// Bytes of entries that are kept for slow followers after a flush.
 const KEEP_BYTES: usize = 8 << 20;
 /// After this many rounds with fewer than `IDLE_ENTRIES` new entries each, the state is flushed if that would free
@@ -220,6 +219,9 @@ impl Replica {
             self.0.vote_state.set(vote_state);
             self.0.work.notify_one();
             self.0.platform.cover("joined replica votes");
+            if vote_state.first_segment > 0 && self.damage().is_none() {
+                self.forget_damage().await;
+            }
             tracing::info!(replica = format!("{:x}", self.0.config.raft_id), "joined replica votes");
         }
         Ok(())

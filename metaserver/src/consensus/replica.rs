@@ -12,6 +12,7 @@ use platform::Platform;
 use platform::clock::Instant;
 use platform::disk::Disk;
 use platform::injected::{InjectedBug, InjectedBugs};
+use proto::disk::log_record::DATA_MAX;
 use proto::disk::vote_state::VoteState;
 use proto::operations::Command;
 use proto::outcome::Outcome;
@@ -27,6 +28,7 @@ use tokio::sync::{Notify, oneshot};
 use types::ids::{BucketId, StoreId};
 
 use super::bad_marks::BadMarks;
+use super::failed_entry::REMEDY_FOR_DAMAGE;
 use super::log::prewrite::PrewriteState;
 use super::log::segments::Segments;
 use super::log::{LogEntry, LogError, LogWriter, Vote};
@@ -38,6 +40,8 @@ use super::transport;
 use crate::store::staged::StagedState;
 use crate::store::{StateStore, StoreFault};
 
+/// The bytes of the largest command. The rest of a log record is for the entry around it.
+pub(super) const COMMAND_BYTES_MAX: usize = DATA_MAX - 1024;
 /// How long an incoming call waits for Raft's responses; shorter than the caller's timeout.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 /// A member that sent nothing for this long counts as not answering.
@@ -115,6 +119,9 @@ pub enum ReplicaError {
     Dropped,
     #[error("replica has stopped: {0}")]
     Stopped(String),
+    /// No replica takes it: split it.
+    #[error("the command has {len_bytes} bytes, and the metadata's log takes {COMMAND_BYTES_MAX} at most")]
+    TooLarge { len_bytes: usize },
 }
 
 #[derive(Debug, Error)]
@@ -127,7 +134,7 @@ pub enum StartError {
     #[error("raft: {0}")]
     Raft(String),
     /// The replica's stored data cannot be trusted, and there are no peers to rebuild it from.
-    #[error("replica is damaged: {0}")]
+    #[error("replica is damaged: {0}. {REMEDY_FOR_DAMAGE}")]
     Damaged(String),
 }
 
@@ -253,6 +260,10 @@ pub(super) struct ReplicaShared {
     pub(super) flush_soon: Cell<bool>,
     /// See [`Replica::set_sick`].
     pub(super) is_sick: Cell<bool>,
+    /// Set while `damaged_state` deals with damage.
+    pub(super) handles_damage: Cell<bool>,
+    /// Why this start has begun a new incarnation, if it has.
+    pub(super) predecessors_damage: Option<String>,
     /// The current vote state; `kept` is the one last written to its file.
     pub(super) vote_state: Cell<VoteState>,
     pub(super) kept: Cell<Option<VoteState>>,
@@ -302,9 +313,13 @@ impl Replica {
     #[boxed(?Send)]
     pub async fn propose(&self, command: &Command) -> Result<Box<Outcome>, ReplicaError> {
         self.check()?;
+        let data = proto::encode(command);
+        if data.len() > COMMAND_BYTES_MAX {
+            return Err(ReplicaError::TooLarge { len_bytes: data.len() });
+        }
         let _timer = self.0.platform.meters().proposals.start(self.0.platform.clock());
         let (sender, receiver) = oneshot::channel();
-        self.0.core.borrow_mut().inbox.push_back(Input::Propose(proto::encode(command), sender));
+        self.0.core.borrow_mut().inbox.push_back(Input::Propose(data, sender));
         self.0.work.notify_one();
         receiver.await.map_err(|_| ReplicaError::Dropped)?
     }

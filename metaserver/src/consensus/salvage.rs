@@ -15,8 +15,8 @@ use super::backup_feed::batch_of;
 use super::local_rows::{
     applied_key, decode_applied, decode_incarnation, encode_applied, encode_incarnation, incarnation_key, member_key,
 };
-use super::log::{LogEntry, LogWriter};
-use super::persist::VOTE_STATE;
+use super::log::{LogEntry, LogError, LogWriter};
+use super::vote_file::{VoteFile, derive_from_log};
 use crate::apply::txn::Txn;
 use crate::store::{FrozenState, StoreFault};
 
@@ -55,7 +55,8 @@ pub(crate) async fn log_tail(
 ) -> Result<LogTail, StoreFault> {
     let applied = applied_position(state)?.unwrap_or(FOUNDED);
     let snapshot = state.get(&incarnation_key())?.as_deref().and_then(decode_incarnation).map_or(0, |(_, index)| index);
-    let (entries, damage) = read_log(disk, snapshot).await.unwrap_or_else(|why| (Vec::new(), Some(why)));
+    let read = read_log(disk, snapshot, applied.index).await;
+    let (entries, damage) = read.unwrap_or_else(|error| (Vec::new(), Some(error.to_string())));
     let damage = damage.map(|why| format!("the log in {} is damaged: {why}", disk.path().display()));
     let contradicts = |entry: &LogEntry| entry.index == applied.index && entry.term != applied.term;
     let follows = |entry: &LogEntry| entry.index == applied.index + 1 && entry.term >= applied.term;
@@ -83,18 +84,30 @@ fn last_command_ms(entries: &[LogEntry], end: LogPosition) -> Option<u64> {
 }
 
 /// Returns the entries, and why there are no more.
-async fn read_log(disk: &Disk, snapshot: u64) -> Result<(Vec<LogEntry>, Option<String>), String> {
-    let Some(bytes) = disk.read_file(VOTE_STATE).await.map_err(|error| error.to_string())? else {
-        // The state of an unfinished recovery has no log.
-        let has_log = LogWriter::exists(disk).await.map_err(|error| error.to_string())?;
-        return Ok((Vec::new(), has_log.then(|| format!("there is no file `{VOTE_STATE}`"))));
+async fn read_log(disk: &Disk, snapshot: u64, applied: u64) -> Result<(Vec<LogEntry>, Option<String>), LogError> {
+    let vote_state = match VoteFile::read(disk).await? {
+        VoteFile::Sound(vote_state) => Some(vote_state),
+        VoteFile::Absent | VoteFile::Damaged(_) => derive_from_log(disk, 0).await?,
     };
-    let VoteState { store, first_segment, .. } = VoteState::decode(&bytes).map_err(|error| error.to_string())?;
-    let (log, rot) = LogWriter::read_prefix(disk, store, first_segment).await.map_err(|error| error.to_string())?;
-    match log.vote.snapshot {
-        Some(followed) if followed != snapshot => Ok((Vec::new(), None)),
-        _ => Ok((log.entries, rot.map(|rot| rot.to_string()))),
+    // The state of an unfinished recovery has no log.
+    let Some(VoteState { store, first_segment, sequence, .. }) = vote_state else { return Ok((Vec::new(), None)) };
+    let (mut log, mut rot) = LogWriter::read_prefix(disk, store, first_segment).await?;
+    if rot.is_some() {
+        let behind = LogWriter::read_suffix(disk, store, first_segment).await?;
+        // Rot costs nothing where the state holds the entries.
+        if behind.entries.first().is_some_and(|first| first.index <= applied + 1) {
+            log = behind;
+            rot = None;
+        }
     }
+    if log.vote.snapshot.is_some_and(|followed| followed != snapshot) {
+        return Ok((Vec::new(), None));
+    }
+    let lost_start = log.entries.first().filter(|first| first.index > applied + 1);
+    let lost_start =
+        lost_start.map(|first| format!("it begins with entry {}, but the state ends with {applied}", first.index));
+    let damage = rot.map(|rot| rot.to_string()).or(lost_start).or_else(|| log.lost_end(sequence, applied));
+    Ok((log.entries, damage))
 }
 
 /// Records that the state holds the entries up to `position`.

@@ -13,6 +13,9 @@
 //!
 //! A new incarnation changes nothing on the disk before a leader has admitted it. If the other replicas are gone too,
 //! an operator can still inspect what is left here.
+//!
+//! A sole voter cannot be refilled. It starts if the damage has cost nothing: its vote state follows from its log, and rot does no
+//! harm where the state holds the entries.
 
 use std::cell::{Cell, RefCell};
 use std::cmp::Ordering;
@@ -32,15 +35,17 @@ use tokio::sync::Notify;
 use types::ids::StoreId;
 
 use super::catch_up::IN_FLIGHT_MAX;
+use super::damaged_state::recorded_damage;
 use super::local_rows::{applied_key, decode_applied, decode_incarnation, incarnation_key, read_members};
 use super::log::prewrite::{PrewriteState, start_prewriting};
 use super::log::{LogConfig, LogEntry, LogError, LogWriter, Recovered, Tail, Vote};
 use super::membership::PeerDiscovery;
-use super::persist::{StateFlush, VOTE_STATE};
+use super::persist::StateFlush;
 use super::recovery_state::Recovering;
 use super::replica::{Core, Replica, ReplicaConfig, ReplicaShared, StartError};
 use super::snapshot_transfers::Transfers;
 use super::storage::{SharedEntry, SharedMem};
+use super::vote_file::{VOTE_STATE, VoteFile, derive_from_log, raft_id_of};
 use crate::store::{StateStore, StoreFault};
 
 /// A start that replays more entries than this is followed by a flush.
@@ -82,14 +87,21 @@ impl Replica {
         config.shared_changes.clear();
         config.injected = platform.injected_bugs();
         config.founding |= config.injected.has(InjectedBug::EmptiedVotes);
+        let has_peers = members.values().any(|address| *address != config.address);
+        // Addresses in the state of an earlier incarnation are still useful. A new one can do without them.
+        if let Err(fault) = read_members(&store, &mut members) {
+            config.state_damaged.get_or_insert(fault.to_string());
+        }
+        let mut predecessors_damage = None;
         let opened = match open(&disk, &store, &config).await {
-            Err(StartError::Damaged(why)) if members.values().any(|address| *address != config.address) => {
+            Err(StartError::Damaged(why)) if has_peers => {
                 tracing::error!(
                     replica = format!("{:x}", config.raft_id), %why,
                     "this replica must be rebuilt from its peers"
                 );
                 platform.cover("replica starts a new incarnation");
-                new_incarnation(&platform, &disk, &config).await?
+                predecessors_damage = Some(why);
+                new_incarnation(&platform, &disk, &store, &config).await?
             }
             other => other?,
         };
@@ -97,12 +109,11 @@ impl Replica {
             opened;
         config.raft_id = vote_state.raft_id;
         let ahead = writer.ahead();
-        // Addresses in the state of an earlier incarnation are still useful.
-        let scanned = read_members(&store, &mut members);
-        // A new incarnation can do without them if the state is unreadable.
         if kept.is_some() {
-            scanned?;
             store.remove_leftovers(&platform);
+        }
+        if let Some(why) = recorded_damage(&disk, config.raft_id).await {
+            store.damage().note(&why);
         }
         let voters = conf.voters.clone();
         let backlog = entries.len();
@@ -172,6 +183,8 @@ impl Replica {
             became_leader: Notify::new(),
             flush_soon: Cell::new(backlog > REPLAY_MAX),
             is_sick: Cell::new(false),
+            handles_damage: Cell::new(false),
+            predecessors_damage,
             vote_state: Cell::new(vote_state),
             kept: Cell::new(kept),
             installed: Cell::new(0),
@@ -264,20 +277,18 @@ fn raw_node(
 /// Reads vote state, log and state, and checks them against each other.
 async fn open(disk: &Disk, store: &StateStore, config: &ReplicaConfig) -> Result<Opened, StartError> {
     let damaged = |why: String| StartError::Damaged(why);
-    let kept = match disk.read_file(VOTE_STATE).await.map_err(LogError::from)? {
-        Some(bytes) => Some(VoteState::decode(&bytes).map_err(|error| damaged(error.to_string()))?),
-        None => None,
+    let file = VoteFile::read(disk).await?;
+    let kept = if let VoteFile::Sound(kept) = file { Some(kept) } else { None };
+    let mut vote_state = match &file {
+        VoteFile::Damaged(why) => vote_state_of_sole_voter(disk, store, config, why).await?,
+        _ => identify(kept, LogWriter::exists(disk).await?, config)?,
     };
-    let mut vote_state = identify(kept, LogWriter::exists(disk).await?, config)?;
     if let Some(why) = &config.state_damaged {
         return Err(damaged(why.clone()));
     }
-    let AppliedState { applied, conf, snapshot } = state_of(store, &vote_state, config)?;
-    let opened = LogWriter::open(disk.clone(), log_config(&vote_state, config)).await;
-    let (mut writer, mut recovered) = match opened {
-        Err(error @ (LogError::Rot { .. } | LogError::Foreign { .. })) => return Err(damaged(error.to_string())),
-        other => other?,
-    };
+    let state = state_of(store, &vote_state, config)?;
+    let (mut writer, mut recovered) = open_log(disk, &vote_state, &state, config).await?;
+    let AppliedState { applied, conf, snapshot } = state;
     match recovered.vote.snapshot.map(|said| (said, said.cmp(&snapshot))) {
         Some((said, Ordering::Greater)) => {
             return Err(damaged(format!("its log follows a snapshot at {said} that its state does not hold")));
@@ -313,15 +324,62 @@ async fn open(disk: &Disk, store: &StateStore, config: &ReplicaConfig) -> Result
         Ordering::Equal if said.vote == 0 => {}
         Ordering::Equal | Ordering::Greater => (vote_state.term, vote_state.vote) = (said.term, said.vote),
     }
-    let (hard_state, entries) = resume(&vote_state, &recovered, applied)?;
+    let (hard_state, entries) = resume(disk, &vote_state, &recovered, applied)?;
     let HardState { term, vote, commit, .. } = hard_state;
     writer.begin_with(Vote { term, vote, commit, snapshot: Some(snapshot) });
     if kept != Some(vote_state) {
         disk.write_file(VOTE_STATE, &vote_state.encode()).await.map_err(LogError::from)?;
     }
-    let is_restart = kept.is_some();
+    // Only now, since the vote state says what the log may have lost.
+    writer.overwrite_unreadable().await?;
+    let is_restart = !matches!(file, VoteFile::Absent);
     let kept = Some(vote_state);
     Ok(Opened { vote_state, kept, writer, applied, conf, snapshot, is_old, is_restart, hard_state, entries })
+}
+
+/// Replaces a vote state that is damaged as `why` says, if the replica is the only one.
+async fn vote_state_of_sole_voter(
+    disk: &Disk,
+    store: &StateStore,
+    config: &ReplicaConfig,
+    why: &str,
+) -> Result<VoteState, StartError> {
+    let derived = derive_from_log(disk, raft_id_of(store).unwrap_or(config.raft_id)).await?;
+    let is_sole =
+        |derived: &VoteState| state_of(store, derived, config).is_ok_and(|state| state.is_of_sole(derived, config));
+    let derived = derived.filter(is_sole).ok_or_else(|| StartError::Damaged(why.to_owned()))?;
+    tracing::warn!(why, "the vote state is written again from the log");
+    Ok(derived)
+}
+
+async fn open_log(
+    disk: &Disk,
+    vote_state: &VoteState,
+    state: &AppliedState,
+    config: &ReplicaConfig,
+) -> Result<(LogWriter, Recovered), StartError> {
+    let log_config = log_config(vote_state, config);
+    let is_sole = state.is_of_sole(vote_state, config);
+    let applied = state.applied.0;
+    let (writer, recovered) = match LogWriter::open(disk.clone(), log_config).await {
+        Err(rot @ LogError::Rot { .. }) if is_sole => {
+            let behind = LogWriter::read_suffix(disk, log_config.store, log_config.first_segment).await?;
+            if behind.entries.first().is_none_or(|first| first.index > applied + 1) {
+                return Err(StartError::Damaged(rot.to_string()));
+            }
+            tracing::warn!(%rot, "the state holds the entries that the log has lost");
+            LogWriter::open_behind_rot(disk.clone(), log_config).await?
+        }
+        Err(error @ (LogError::Rot { .. } | LogError::Foreign { .. })) => {
+            return Err(StartError::Damaged(error.to_string()));
+        }
+        other => other?,
+    };
+    // No other replica can make up for the loss, and the lost entries have used numbers that are on the disks.
+    match recovered.lost_end(vote_state.sequence, applied).filter(|_| is_sole) {
+        Some(why) => Err(StartError::Damaged(why)),
+        None => Ok((writer, recovered)),
+    }
 }
 
 fn log_config(vote_state: &VoteState, config: &ReplicaConfig) -> LogConfig {
@@ -368,6 +426,13 @@ struct AppliedState {
     snapshot: u64,
 }
 
+impl AppliedState {
+    /// Whether the replica is the only voter, and knows of no other.
+    fn is_of_sole(&self, vote_state: &VoteState, config: &ReplicaConfig) -> bool {
+        self.conf.voters == [vote_state.raft_id] && config.other_contacts().next().is_none()
+    }
+}
+
 fn state_of(store: &StateStore, vote_state: &VoteState, config: &ReplicaConfig) -> Result<AppliedState, StartError> {
     let damaged = |fault: StoreFault| StartError::Damaged(fault.to_string());
     let incarnation = store.get(&incarnation_key()).map_err(damaged)?.as_deref().and_then(decode_incarnation);
@@ -408,6 +473,7 @@ fn recovery_needed(vote_state: &VoteState, recovered: &Recovered, applied: u64, 
 
 /// The hard state and entries from which Raft resumes.
 fn resume(
+    disk: &Disk,
     vote_state: &VoteState,
     recovered: &Recovered,
     applied: (u64, u64),
@@ -420,7 +486,9 @@ fn resume(
         entries.clear();
     }
     if let Some(first) = entries.first().filter(|first| first.index != applied + 1) {
-        return Err(StartError::Damaged(format!("its log begins at {} but its state ends at {applied}", first.index)));
+        let dir = disk.path().display();
+        let why = format!("the log in {dir} begins with entry {}, but the state ends with {applied}", first.index);
+        return Err(StartError::Damaged(why));
     }
     // The commit index is clamped to the last entry. It is written together with the entries that it covers, so a torn
     // write may keep it and lose them. This replica has then acknowledged none of them.
@@ -434,10 +502,15 @@ fn resume(
 }
 
 /// Starts an empty incarnation, which joins under a new Raft id that has never voted.
-async fn new_incarnation(platform: &Platform, disk: &Disk, config: &ReplicaConfig) -> Result<Opened, StartError> {
-    let earlier = match disk.read_file(VOTE_STATE).await.map_err(LogError::from)? {
-        Some(bytes) => VoteState::decode(&bytes).map_or(config.raft_id, |vote_state| vote_state.raft_id),
-        None => config.raft_id,
+async fn new_incarnation(
+    platform: &Platform,
+    disk: &Disk,
+    store: &StateStore,
+    config: &ReplicaConfig,
+) -> Result<Opened, StartError> {
+    let earlier = match VoteFile::read(disk).await? {
+        VoteFile::Sound(vote_state) => vote_state.raft_id,
+        VoteFile::Absent | VoteFile::Damaged(_) => raft_id_of(store).unwrap_or(config.raft_id),
     };
     let vote_state = VoteState {
         phase: Phase::Joining,

@@ -64,6 +64,7 @@ impl Replica {
             if self.stopped().is_some() {
                 return;
             }
+            self.look_for_damage();
             self.tick_once(&mut self.0.core.borrow_mut(), &mut ticks);
             self.0.work.notify_one();
         }
@@ -120,13 +121,14 @@ impl Replica {
             || is_candidate && !core.awaited_voters.is_empty()
     }
 
-    /// Keeps a sick follower at the end of its election timeout for two more. Raft's timer is not slowed instead, because a
+    /// Keeps a sick or damaged follower at the end of its election timeout for two more. Raft's timer is not slowed instead, because a
     /// follower refuses to vote until that has run out.
     fn holds_campaign_back(&self, core: &mut Core, held_ticks: usize) -> bool {
         let raft = &mut core.raw.raft;
         let timeout = raft.randomized_election_timeout();
         let is_due = raft.state == StateRole::Follower && raft.election_elapsed + 1 >= timeout;
-        let holds = self.0.is_sick.get() && is_due && held_ticks < 2 * timeout;
+        let is_unfit = self.0.is_sick.get() || self.0.handles_damage.get();
+        let holds = is_unfit && is_due && held_ticks < 2 * timeout;
         if holds {
             raft.election_elapsed = timeout;
         }

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use prost_old::Message as _;
+use proto::disk::log_record::DATA_MAX;
 use raft::prelude::{Message, MessageType};
 
 /// Whether Raft answers such a message, if it does not ignore it.
@@ -20,7 +21,7 @@ pub(super) fn join(messages: &[Message]) -> Vec<u8> {
     out
 }
 
-/// Reverses [`join`]; `None` if the bytes are malformed.
+/// Reverses [`join`]; `None` if the bytes are malformed, or hold an entry that no log can take.
 pub(super) fn split(joined: &Bytes) -> Option<Vec<Message>> {
     let mut bytes: &[u8] = joined;
     let mut out = Vec::new();
@@ -28,7 +29,11 @@ pub(super) fn split(joined: &Bytes) -> Option<Vec<Message>> {
         let (len, rest) = bytes.split_first_chunk::<4>()?;
         let (message, rest) = rest.split_at_checked(u32::from_le_bytes(*len) as usize)?;
         // From a plain slice, prost would copy each command twice.
-        out.push(Message::decode(joined.slice_ref(message)).ok()?);
+        let decoded = Message::decode(joined.slice_ref(message)).ok()?;
+        if message.len() > DATA_MAX && decoded.entries.iter().any(|entry| entry.encoded_len() > DATA_MAX) {
+            return None;
+        }
+        out.push(decoded);
         bytes = rest;
     }
     Some(out)
@@ -47,6 +52,8 @@ mod tests {
             let _ = split(&bytes.slice(..len));
         }
         assert_eq!(split(&Bytes::from_static(&[9, 0, 0, 0, 1])), None);
+        let entries = vec![raft::prelude::Entry { data: vec![0; super::DATA_MAX], ..Default::default() }];
+        assert!(split(&Bytes::from(join(&[Message { entries, ..Message::default() }]))).is_none());
     }
 
     #[test]

@@ -114,6 +114,8 @@ fn flipped_bits_of_the_state_are_noticed_or_give_the_rows_of_a_flush() {
             true => last - first + 1 == offsets.len() && offsets.len() <= FILTER_MAX,
             // The unused flags in its header.
             false if name.ends_with(".blob") => offsets == [12],
+            // They are written again.
+            false if ["CURRENT", "state-current"].contains(&file_name(name)) => true,
             false => file_name(name).starts_with("MANIFEST") && offsets.len() <= TORN_MAX,
         };
         assert!(

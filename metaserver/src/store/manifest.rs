@@ -2,11 +2,12 @@
 //!
 //! The manifest is a log of blocks of 32 KiB with records of a masked CRC-32C (4 bytes), a length (2) and a kind (1).
 //! Kinds from 5 on are those of recycled write-ahead logs; a record of such a kind without the log number that belongs
-//! to it is skipped again and again.
+//! to it is skipped again and again. Zeros make RocksDB skip the rest of a block, and go on as if nothing were missing.
 
 #![allow(clippy::disallowed_methods, reason = "RocksDB owns its directory")]
 
 use std::fs;
+use std::io::{ErrorKind, Write};
 use std::path::Path;
 
 use super::StoreFault;
@@ -17,13 +18,40 @@ const HEAD: usize = 7;
 /// space that was never written.
 const KIND_MAX: u8 = 4;
 
+/// Repairs the two files without which RocksDB does not open, although they say nothing of their own.
+pub(super) fn repair_small_files(dir: &Path) -> Result<(), StoreFault> {
+    let failed = |error| StoreFault::of(&format!("repair {}", dir.display()), error);
+    // RocksDB writes it again from the manifest.
+    if fs::read(dir.join("IDENTITY")).is_err_and(|error| error.kind() != ErrorKind::NotFound) {
+        fs::remove_file(dir.join("IDENTITY")).map_err(failed)?;
+    }
+    let current = match fs::read(dir.join("CURRENT")) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        read => read.unwrap_or_default(),
+    };
+    let names = fs::read_dir(dir).map_err(failed)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
+    let mut names = names.collect::<std::io::Result<Vec<String>>>().map_err(failed)?;
+    names.retain(|name| name.starts_with("MANIFEST-"));
+    let [only] = &names[..] else { return Ok(()) };
+    let line = format!("{only}\n");
+    if current == line.as_bytes() {
+        return Ok(());
+    }
+    tracing::warn!(dir = %dir.display(), "the file CURRENT is damaged, and is written again");
+    let temporary = dir.join("CURRENT.repaired");
+    let mut file = fs::File::create(&temporary).map_err(failed)?;
+    file.write_all(line.as_bytes()).and_then(|()| file.sync_all()).map_err(failed)?;
+    fs::rename(temporary, dir.join("CURRENT")).map_err(failed)
+}
+
 /// Fails if the current manifest holds a kind of record that RocksDB never writes there, which means that the state is
 /// damaged. RocksDB detects other damage itself.
 pub(super) fn check(dir: &Path) -> Result<(), StoreFault> {
     let Ok(name) = fs::read_to_string(dir.join("CURRENT")) else { return Ok(()) };
-    let Ok(bytes) = fs::read(dir.join(name.trim_end())) else { return Ok(()) };
+    let path = dir.join(name.trim_end());
+    let Ok(bytes) = fs::read(&path) else { return Ok(()) };
     match odd_record(&bytes) {
-        Some((at, kind)) => Err(StoreFault(format!("the manifest has a record of kind {kind} at byte {at}"))),
+        Some((at, kind)) => Err(StoreFault(format!("{} has a record of kind {kind} at byte {at}", path.display()))),
         None => Ok(()),
     }
 }
@@ -43,7 +71,7 @@ fn odd_record(bytes: &[u8]) -> Option<(usize, u8)> {
             return Some((at, kind));
         }
         if len == 0 && kind == 0 {
-            return None;
+            return bytes.get(at + left..)?.iter().any(|byte| *byte != 0).then_some((at, kind));
         }
         at += HEAD + len;
     }
@@ -75,5 +103,10 @@ mod tests {
         assert_eq!(odd_record(&log), None, "torn");
         log.resize(behind + 4096, 0);
         assert_eq!(odd_record(&log), None, "never written");
+        log.truncate(behind);
+        log.resize(2 * BLOCK, 0);
+        assert_eq!(odd_record(&log), None);
+        log.extend(record(1, 10));
+        assert_eq!(odd_record(&log), Some((behind, 0)), "records are missing before a later one");
     }
 }

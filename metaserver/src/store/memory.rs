@@ -8,6 +8,7 @@ use std::rc::Rc;
 use platform::Platform;
 use platform::injected::InjectedBug;
 
+use super::damage::DamageRecord;
 use super::{Batch, FrozenState, NewState, Row, Staging, StagingJob, StoreFault, Visit};
 
 #[derive(Clone, Default)]
@@ -16,6 +17,9 @@ struct Contents {
     durable: BTreeMap<Vec<u8>, Vec<u8>>,
     since_flush: Vec<Batch>,
     rotten: bool,
+    /// The rows whose keys begin like this cannot be read.
+    rotten_prefix: Option<Vec<u8>>,
+    damage: DamageRecord,
     rows_read: Cell<u64>,
     /// The last staged state, unless it was activated.
     leftover: Option<MemoryStore>,
@@ -58,9 +62,15 @@ impl MemoryStore {
         self.0.borrow_mut().rotten = true;
     }
 
+    /// Damages only the rows whose keys begin with `prefix`, as a bad sector does. `None` makes them readable again.
+    pub fn rot_rows(&self, prefix: Option<&[u8]>) {
+        self.0.borrow_mut().rotten_prefix = prefix.map(Vec::from);
+    }
+
     /// Returns a store with the same content that shares nothing with this one, as a copy of its files would be.
     pub fn image(&self) -> MemoryStore {
-        MemoryStore(Rc::new(RefCell::new(Contents { leftover: None, ..self.0.borrow().clone() })))
+        let damage = DamageRecord::default();
+        MemoryStore(Rc::new(RefCell::new(Contents { leftover: None, damage, ..self.0.borrow().clone() })))
     }
 
     /// Empties the store, as if its files were deleted.
@@ -77,7 +87,19 @@ impl MemoryStore {
     }
 
     pub(super) fn check(&self) -> Result<(), StoreFault> {
-        if self.0.borrow().rotten { Err(StoreFault("rotten".into())) } else { Ok(()) }
+        if self.0.borrow().rotten { Err(self.meet_damage()) } else { Ok(()) }
+    }
+
+    pub(super) fn damage(&self) -> DamageRecord {
+        self.0.borrow().damage.clone()
+    }
+
+    fn meet_damage(&self) -> StoreFault {
+        self.damage().passing(StoreFault::damage("rotten"))
+    }
+
+    fn is_rotten(&self, key: &[u8]) -> bool {
+        self.0.borrow().rotten_prefix.as_ref().is_some_and(|prefix| key.starts_with(prefix))
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Option<Vec<u8>> {
@@ -131,6 +153,8 @@ impl MemoryStore {
         MemoryStore(Rc::new(RefCell::new(Contents {
             live: inner.live.clone(),
             rotten: inner.rotten,
+            rotten_prefix: inner.rotten_prefix.clone(),
+            damage: inner.damage.clone(),
             ..Contents::default()
         })))
     }
@@ -148,17 +172,29 @@ impl MemoryStore {
         inner.durable = inner.live.clone();
         inner.since_flush.clear();
         inner.rotten = false;
+        inner.rotten_prefix = None;
+        inner.damage = DamageRecord::default();
     }
 }
 
 /// In a simulation nothing runs concurrently with a job, so the live map can serve as the job's frozen view.
 impl FrozenState for MemoryStore {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
-        self.check().map(|()| MemoryStore::get(self, key))
+        self.check()?;
+        match MemoryStore::get(self, key) {
+            Some(_) if self.is_rotten(key) => Err(self.meet_damage()),
+            found => Ok(found),
+        }
     }
 
     fn scan(&self, start: &[u8], end: Option<&[u8]>, visit: &mut Visit<'_>) -> Result<(), StoreFault> {
-        self.check().map(|()| MemoryStore::scan(self, start, end, visit))
+        self.check()?;
+        let mut is_rotten = false;
+        MemoryStore::scan(self, start, end, &mut |key, value| {
+            is_rotten = self.is_rotten(key);
+            !is_rotten && visit(key, value)
+        });
+        if is_rotten { Err(self.meet_damage()) } else { Ok(()) }
     }
 }
 

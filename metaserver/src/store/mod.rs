@@ -11,6 +11,7 @@
 
 pub(crate) mod buffer;
 pub mod changes;
+pub mod damage;
 mod fault;
 #[cfg(all(test, feature = "rocksdb"))]
 mod flips;
@@ -39,6 +40,7 @@ use tokio::sync::oneshot;
 use self::buffer::{Fill, WriteBuffer};
 use self::changes::Changes;
 pub use self::changes::{Batch, Visit};
+use self::damage::DamageRecord;
 pub use self::fault::StoreFault;
 use self::memory::MemoryStore;
 
@@ -133,6 +135,9 @@ pub trait DiskStore {
         self.writer()?(&changes).map(|()| self.note_changes(&changes))
     }
 
+    /// See [`StateStore::damage`].
+    fn damage(&self) -> DamageRecord;
+
     /// See [`StateStore::rows_read`].
     fn rows_read(&self) -> u64;
 
@@ -195,6 +200,8 @@ impl StateStore {
 
     /// For the simulator. Changes that are still in the write buffer are lost with the returned value.
     pub fn in_memory(store: MemoryStore) -> StateStore {
+        // A database that is opened again has met no damage yet.
+        store.damage().clear();
         StateStore { database: Database::Memory(store), buffer: Rc::default() }
     }
 
@@ -207,7 +214,7 @@ impl StateStore {
             Database::Disk(store) => store.get(key),
             Database::Memory(store) => {
                 store.count_read();
-                store.check().map(|()| store.get(key))
+                FrozenState::get(store, key)
             }
         }
     }
@@ -269,6 +276,14 @@ impl StateStore {
         match &self.database {
             Database::Disk(store) => platform.blocking_pool().run(store.flusher()).await,
             Database::Memory(store) => store.check().map(|()| store.flush()),
+        }
+    }
+
+    /// What reads and compactions have found in the database in use. A state that takes its place has a record of its own.
+    pub(crate) fn damage(&self) -> DamageRecord {
+        match &self.database {
+            Database::Disk(store) => store.damage(),
+            Database::Memory(store) => store.damage(),
         }
     }
 
@@ -466,6 +481,10 @@ impl StateStore {
     /// Empties the store, durably and atomically. The old files are removed in the background. Fails if the store is
     /// damaged or full.
     pub fn clear(&self, platform: &Platform) -> Result<(), StoreFault> {
+        // A damaged state may be needed yet, so only the one that refills it takes its place.
+        if let Some(why) = self.damage().get() {
+            return Err(StoreFault(why));
+        }
         match &self.database {
             Database::Disk(store) => store.clear(platform).map(|()| self.discard_buffer()),
             Database::Memory(_) => self.replace(&[]),

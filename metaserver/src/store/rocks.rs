@@ -8,6 +8,7 @@ mod blob_files;
 pub mod cache;
 pub mod database;
 mod directory;
+mod errors;
 mod misses;
 mod staging;
 mod tombstones;
@@ -24,10 +25,12 @@ use rocksdb::{DB, ErrorKind, ReadOptions, ReadTier, Snapshot, WaitForCompactOpti
 use self::blob_files::BlobCollection;
 use self::database::{Tuning, write};
 use self::directory::StateDirectory;
+use self::errors::fault_of;
 use self::misses::MissStreak;
 use self::staging::RocksStaging;
 use self::tombstones::{Reports, Tombstones, scan};
 use super::changes::Changes;
+use super::damage::DamageRecord;
 use super::hot;
 use super::{DiskStore, FrozenJob, FrozenState, ReadKind, Staging, StoreFault, Visit, Writer};
 
@@ -103,12 +106,13 @@ impl RocksStore {
             self.has_missed.set(true);
             return Err(StoreFault::of("get", "the cache was not tried"));
         }
-        self.db()?.get_opt(key, &self.cache_only).map_err(|error| self.fault("get", &error))
+        let db = self.db()?;
+        db.get_opt(key, &self.cache_only).map_err(|error| self.fault(&db, "get", &error))
     }
 
-    fn fault(&self, what: &str, error: &rocksdb::Error) -> StoreFault {
+    fn fault(&self, db: &DB, what: &str, error: &rocksdb::Error) -> StoreFault {
         self.has_missed.set(self.has_missed.get() || error.kind() == ErrorKind::Incomplete);
-        StoreFault::of(what, error)
+        self.damage().passing(fault_of(db, what, error))
     }
 }
 
@@ -134,7 +138,8 @@ impl DiskStore for RocksStore {
         let value = if self.is_cache_only.get() {
             self.get_cached(key)?
         } else {
-            self.db()?.get(key).map_err(|error| StoreFault::of("get", error))?
+            let db = self.db()?;
+            db.get(key).map_err(|error| self.fault(&db, "get", &error))?
         };
         if hot {
             self.directory.hot.borrow_mut().learn(key, &value);
@@ -158,7 +163,7 @@ impl DiskStore for RocksStore {
         };
         let scanned =
             scan(db.raw_iterator_opt(options), start, end, Some(self.tombstones.reports()), &mut count_and_visit);
-        let skipped_count = scanned.map_err(|error| self.fault("scan", &error))?;
+        let skipped_count = scanned.map_err(|error| self.fault(&db, "scan", &error))?;
         self.skipped_count.update(|count| count + skipped_count);
         Ok(())
     }
@@ -176,8 +181,9 @@ impl DiskStore for RocksStore {
     fn reader(&self, job: FrozenJob, kind: ReadKind) -> Result<Box<dyn FnOnce() + Send>, StoreFault> {
         let db = self.db()?;
         let reports = Some(self.tombstones.reports().clone());
+        let damage = self.damage();
         Ok(Box::new(move || {
-            job(&RocksView { snapshot: db.snapshot(), fills_cache: kind == ReadKind::Lookup, reports })
+            job(&RocksView { db: &db, snapshot: db.snapshot(), fills_cache: kind == ReadKind::Lookup, reports, damage })
         }))
     }
 
@@ -203,7 +209,12 @@ impl DiskStore for RocksStore {
 
     fn writer(&self) -> Result<Writer, StoreFault> {
         let db = self.db()?;
-        Ok(Box::new(move |changes| write(&db, changes.rows())))
+        let damage = self.damage();
+        Ok(Box::new(move |changes| write(&db, changes.rows()).map_err(|fault| damage.passing(fault))))
+    }
+
+    fn damage(&self) -> DamageRecord {
+        self.directory.damage.borrow().clone()
     }
 
     fn rows_read(&self) -> u64 {
@@ -216,17 +227,22 @@ impl DiskStore for RocksStore {
 
     fn flusher(&self) -> Box<dyn FnOnce() -> Result<(), StoreFault> + Send> {
         let db = self.db();
-        Box::new(move || db?.flush().map_err(|error| StoreFault::of("flush", error)))
+        let damage = self.damage();
+        Box::new(move || {
+            let db = db?;
+            db.flush().map_err(|error| damage.passing(fault_of(&db, "flush", &error)))
+        })
     }
 
     fn read_frozen(&self, platform: &Platform, job: FrozenJob) -> Result<(), StoreFault> {
         let db = self.db()?;
         let (begun, is_begun) = std::sync::mpsc::channel();
+        let damage = self.damage();
         let job = move || {
             let snapshot = db.snapshot();
             // Sending fails only if the replica has stopped.
             let _ = begun.send(());
-            job(&RocksView { snapshot, fills_cache: false, reports: None });
+            job(&RocksView { db: &db, snapshot, fills_cache: false, reports: None, damage });
         };
         platform.blocking_pool().start_thread("state-read", job).map_err(|error| StoreFault::of("read", error))?;
         // Block until the snapshot exists, so that no write gets in before it. Taking it needs no IO.
@@ -271,18 +287,20 @@ impl DiskStore for RocksStore {
 }
 
 struct RocksView<'a> {
+    db: &'a DB,
     snapshot: Snapshot<'a>,
     /// Whether reads add blocks to the cache. Long scans do not, since they would evict what requests need.
     fills_cache: bool,
     /// `None` for long-lived views: the ranges that they report would be whole tables.
     reports: Option<Reports>,
+    damage: DamageRecord,
 }
 
 impl FrozenState for RocksView<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
         let mut options = ReadOptions::default();
         options.fill_cache(self.fills_cache);
-        self.snapshot.get_opt(key, options).map_err(|error| StoreFault::of("get", error))
+        self.snapshot.get_opt(key, options).map_err(|error| self.damage.passing(fault_of(self.db, "get", &error)))
     }
 
     fn scan(&self, start: &[u8], end: Option<&[u8]>, visit: &mut Visit<'_>) -> Result<(), StoreFault> {
@@ -292,7 +310,7 @@ impl FrozenState for RocksView<'_> {
         }
         options.fill_cache(self.fills_cache);
         let scanned = scan(self.snapshot.raw_iterator_opt(options), start, end, self.reports.as_ref(), visit);
-        scanned.map(drop).map_err(|error| StoreFault::of("scan", error))
+        scanned.map(drop).map_err(|error| self.damage.passing(fault_of(self.db, "scan", &error)))
     }
 }
 
@@ -324,6 +342,43 @@ mod tests {
             assert_eq!(again.get(b"key").expect("get"), Some(b"value".to_vec()));
         });
         fs::remove_dir_all(&dir).expect("clean up");
+    }
+
+    #[test]
+    fn damage_is_noted_whichever_read_or_compaction_meets_it() {
+        let dir = std::env::temp_dir().join(format!("bixi-damage-{}", std::process::id()));
+        let row = |key: u8| (vec![key], Some((0..2000u32).map(|at| (at * at % 251) as u8).collect()));
+        let read_on_thread = |store: &RocksStore, job: FrozenJob| store.reader(job, ReadKind::Page).expect("open")();
+        let meetings: [(&str, &dyn Fn(&RocksStore)); 5] = [
+            ("blob", &|store| _ = store.get(&[1])),
+            ("blob", &|store| _ = store.scan(&[], None, &mut |_, _| true)),
+            ("blob", &|store| read_on_thread(store, Box::new(|state| _ = state.get(&[1])))),
+            ("sst", &|store| read_on_thread(store, Box::new(|state| _ = state.scan(&[], None, &mut |_, _| true)))),
+            ("sst", &|store| {
+                let mut options = rocksdb::CompactOptions::default();
+                options.set_bottommost_level_compaction(rocksdb::BottommostLevelCompaction::Force);
+                store.db().expect("open").compact_range_opt(None::<&[u8]>, None::<&[u8]>, &options);
+                _ = store.write(&vec![row(2)]);
+            }),
+        ];
+        for (number, (extension, meet)) in meetings.into_iter().enumerate() {
+            let store = RocksStore::open(&dir).expect("open");
+            store.write(&vec![row(1)]).expect("write");
+            drop(store);
+            let mut files = fs::read_dir(dir.join("state-1")).expect("list").map(|entry| entry.expect("entry").path());
+            let file = files.find(|path| path.extension().is_some_and(|it| it == extension)).expect("a file");
+            let mut bytes = fs::read(&file).expect("read");
+            bytes[if extension == "blob" { 100 } else { 5 }] ^= 1;
+            fs::write(file, bytes).expect("write");
+            let store = RocksStore::open(&dir).expect("it opens");
+            assert_eq!(store.damage().get(), None);
+            meet(&store);
+            assert!(store.damage().get().is_some_and(|why| why.contains("state-1")), "case {number}");
+            store.replace(&[]).expect("replaced");
+            assert_eq!(store.damage().get(), None);
+            drop(store);
+            fs::remove_dir_all(&dir).expect("clean up");
+        }
     }
 
     #[test]

@@ -31,6 +31,7 @@ const PLACES: &[&str] = &[
     "metaserver/src/server/placement/disk_table.rs",
     "metaserver/src/server/requests/checks.rs",
     "metaserver/src/store/buffer.rs",
+    "metaserver/src/store/damage.rs",
     "metaserver/src/store/rocks/blob_files.rs",
     "metaserver/src/store/rocks/cache.rs",
     "metaserver/src/store/rocks/tombstones.rs",

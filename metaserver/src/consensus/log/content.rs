@@ -1,6 +1,7 @@
 //! The records' bytes of one segment, with or without stamps, and what the place where they end says about the last write. No IO.
 
 use platform::buffer::BLOCK;
+use platform::disk::bad_sectors::is_bad_block;
 use proto::disk::log_record::{HEADER_LEN, resembles, span};
 use proto::disk::log_sector::{Arrival, PAYLOAD, SECTOR, is_stamped, strip_stamps};
 use types::ids::StoreId;
@@ -22,6 +23,8 @@ pub(super) struct Content {
     segment: u64,
     /// One for each sector; empty if the segment has no stamps.
     arrivals: Vec<Arrival>,
+    /// The numbers of the blocks that could not be read, in order.
+    unreadable: Vec<usize>,
 }
 
 /// The bytes of records that a block of this segment holds.
@@ -32,8 +35,26 @@ pub(super) fn block_payload(segment: u64) -> usize {
 impl Content {
     /// `file` consists of whole blocks.
     pub(super) fn of(mut file: Vec<u8>, segment: u64) -> Content {
+        let blocks = file.chunks(BLOCK).enumerate();
+        let unreadable = blocks.filter(|(_, block)| is_bad_block(block)).map(|(number, _)| number).collect();
         let arrivals = if is_stamped(segment) { strip_stamps(&mut file, segment) } else { Vec::new() };
-        Content { bytes: file, segment, arrivals }
+        Content { bytes: file, segment, arrivals, unreadable }
+    }
+
+    /// Whether the block that holds `bytes[at]` could not be read.
+    pub(super) fn is_unreadable(&self, at: usize) -> bool {
+        self.unreadable.binary_search(&(at / block_payload(self.segment))).is_ok()
+    }
+
+    /// The offset in the file of the block that holds `bytes[at]`.
+    pub(super) fn block_offset(&self, at: usize) -> u64 {
+        (at / block_payload(self.segment) * BLOCK) as u64
+    }
+
+    /// Where the record after the one that ends at `end` begins: right there, or in the next block.
+    pub(super) fn next_record(&self, end: usize) -> usize {
+        let next_block = end.next_multiple_of(block_payload(self.segment));
+        if self.bytes[end..next_block].iter().take(HEADER_LEN).all(|byte| *byte == 0) { next_block } else { end }
     }
 
     /// The offset in the file from which on nothing of this segment has arrived. A valid record may end with zeros,
@@ -63,6 +84,9 @@ impl Content {
         } else if is_stamped(self.segment) {
             // Writes follow each other without gaps, so nothing behind a missing sector was acknowledged.
             self.arrivals[valid_end / PAYLOAD..end.div_ceil(PAYLOAD)].iter().any(is_missing)
+        } else if at < valid_end + BLOCK && (self.is_unreadable(at) || self.is_unreadable(end - 1)) {
+            // It may hold the next write.
+            false
         } else {
             // Such a segment never holds old data, so missing sectors are zeros. Bytes that look like no header are the
             // middle of a record whose beginning never arrived.

@@ -9,17 +9,18 @@ use proto::disk::log_record::{LogKind, LogRecord};
 use types::ids::StoreId;
 
 use super::content::{Content, block_payload};
+use crate::consensus::bad_sectors::read_around_damage;
 
 /// Bytes that are read at once.
 const STEP: usize = 1 << 20;
 
-/// A whole segment file, padded with zeros to whole blocks.
+/// A whole segment file, padded with zeros to whole blocks. A block that cannot be read is filled with bytes that are no record.
 pub(super) async fn read_file(disk: &Disk, name: &str) -> Result<Vec<u8>, DiskError> {
     let file = disk.open(name, Open::Existing).await?;
     let len = file.len().await?.next_multiple_of(BLOCK as u64);
     let mut bytes = Vec::with_capacity(len as usize);
     while (bytes.len() as u64) < len {
-        let part = file.read_at(bytes.len() as u64, (len as usize - bytes.len()).min(STEP)).await?;
+        let part = read_around_damage(disk, &file, bytes.len() as u64, (len as usize - bytes.len()).min(STEP)).await?;
         if part.is_empty() {
             break;
         }

@@ -7,6 +7,7 @@
 //! ```
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use platform::disk::Disk;
 use platform::injected::{InjectedBug, InjectedBugs};
@@ -30,7 +31,25 @@ struct ScannedEntry {
     segment: u64,
 }
 
+/// A block of a segment's file.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub(super) struct Place {
+    pub(super) segment: u64,
+    pub(super) offset: u64,
+}
+
+/// What a scan does about rot. A replica that has peers must never resume from a log with rot.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum AtRot {
+    Fail,
+    /// Yields the entries before it.
+    Stop,
+    /// Yields the entries behind it, as if the log had been trimmed up to there.
+    Skip,
+}
+
 pub(super) struct Scan {
+    dir: PathBuf,
     store: StoreId,
     entries: BTreeMap<u64, ScannedEntry>,
     vote: Vote,
@@ -46,19 +65,18 @@ pub(super) struct Scan {
     tail: Tail,
     /// The offset from which the last segment read holds nothing of its own.
     pub(super) content_end: u64,
-    /// If set, the scan stops at rot instead of failing. A replica must never resume from a log that was read in this
-    /// way.
-    cut_at_rot: bool,
+    /// Where the record after the last one that was taken should begin.
+    expected: Place,
+    /// The blocks that could not be read.
+    pub(super) unreadable: Vec<Place>,
+    at_rot: AtRot,
     injected: InjectedBugs,
 }
 
 impl Scan {
-    pub(super) fn up_to_rot(store: StoreId) -> Scan {
-        Scan { cut_at_rot: true, ..Scan::new(store, InjectedBugs::default()) }
-    }
-
-    pub(super) fn new(store: StoreId, injected: InjectedBugs) -> Scan {
+    pub(super) fn new(disk: &Disk, store: StoreId, at_rot: AtRot, injected: InjectedBugs) -> Scan {
         Scan {
+            dir: disk.path().to_owned(),
             store,
             entries: BTreeMap::new(),
             vote: Vote::default(),
@@ -69,7 +87,9 @@ impl Scan {
             mark: (0, 0),
             tail: Tail::Whole,
             content_end: 0,
-            cut_at_rot: injected.has(InjectedBug::LogCutAtRot),
+            expected: Place::default(),
+            unreadable: Vec::new(),
+            at_rot: if injected.has(InjectedBug::LogCutAtRot) { AtRot::Stop } else { at_rot },
             injected,
         }
     }
@@ -79,17 +99,32 @@ impl Scan {
         let bytes = &content.bytes;
         let mut valid_end = 0;
         let mut at = 0;
+        let place = |at| Place { segment: number, offset: content.block_offset(at) };
+        if self.expected == Place::default() {
+            self.expected = place(0);
+        }
         while at < bytes.len() {
             match LogRecord::decode(&bytes[at..]) {
-                Ok((record, _)) if record.store != self.store => {
-                    return Err(LogError::Foreign { store: self.store, found: record.store });
+                Ok((record, _)) if record.store != self.store && self.at_rot == AtRot::Fail => {
+                    let file = self.dir.join(name(number));
+                    let offset = place(at).offset;
+                    return Err(LogError::Foreign { file, offset, store: self.store, found: record.store });
                 }
-                Ok((record, used)) if record.segment == number => {
+                Ok((record, used)) if record.segment == number && record.store == self.store => {
+                    if valid_end == 0 && at > 0 && self.gap.is_none() {
+                        self.expected = place(0);
+                    }
                     self.take(record);
                     at += used;
                     valid_end = at;
+                    if self.gap.is_none() {
+                        self.expected = place(content.next_record(at));
+                    }
                 }
                 _ => {
+                    if content.is_unreadable(at) {
+                        self.unreadable.push(place(at));
+                    }
                     // The first invalid record decides: a write begins only when the one before it is durable.
                     if self.tail == Tail::Whole {
                         self.tail = content.verdict(self.store, valid_end, at);
@@ -115,6 +150,11 @@ impl Scan {
         }
         if self.gap.is_none() && self.started && record.sequence != self.last_sequence + 1 {
             self.gap = Some(self.last_sequence + 1);
+        }
+        if self.at_rot == AtRot::Skip && self.gap.take_if(|gap| record.durable_sequence >= *gap).is_some() {
+            // A missing record may have overwritten any of them.
+            self.entries.clear();
+            self.mark = (0, 0);
         }
         if self.gap.is_some() {
             if record.durable_sequence > self.mark.0 {
@@ -153,13 +193,20 @@ impl Scan {
     /// The first missing record, if a later one says that it was flushed.
     pub(super) fn rot(&self) -> Option<LogError> {
         let sequence = self.gap.filter(|gap| self.mark.0 >= *gap)?;
-        Some(LogError::Rot { store: self.store, sequence, later: self.mark.1 })
+        let Place { segment, offset } = self.end();
+        Some(LogError::Rot { file: self.dir.join(name(segment)), offset, sequence, later: self.mark.1 })
+    }
+
+    /// Where the first record that was not taken is, or should be.
+    fn end(&self) -> Place {
+        self.unreadable.iter().copied().find(|place| *place >= self.expected).unwrap_or(self.expected)
     }
 
     pub(super) fn finish(mut self) -> Result<ScannedLog, LogError> {
-        if let Some(rot) = self.rot().filter(|_| !self.cut_at_rot) {
+        if let Some(rot) = self.rot().filter(|_| self.at_rot == AtRot::Fail) {
             return Err(rot);
         }
+        let end = format!("byte {} of {}", self.end().offset, self.dir.join(name(self.end().segment)).display());
         // Keep only the last contiguous run of indexes. A gap should be impossible, but is cheap to check for.
         let mut entries: Vec<LogEntry> = Vec::new();
         for ScannedEntry { entry, segment } in self.entries.into_values() {
@@ -171,7 +218,7 @@ impl Scan {
             }
             entries.push(entry);
         }
-        let tail = if self.cut_at_rot {
+        let tail = if self.at_rot == AtRot::Stop {
             Tail::Whole
         } else if self.gap.is_some() {
             self.tail.max(Tail::Torn)
@@ -179,7 +226,7 @@ impl Scan {
             self.tail
         };
         Ok(ScannedLog {
-            recovered: Recovered { entries, vote: self.vote, tail, sequence: self.last_sequence },
+            recovered: Recovered { entries, vote: self.vote, tail, sequence: self.last_sequence, end },
             segments: self.segments,
             last_sequence: self.last_sequence,
         })

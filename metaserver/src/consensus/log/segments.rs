@@ -205,7 +205,7 @@ impl Segments {
         let why = match read_file(&self.disk, &file).await {
             Ok(bytes) => match platform.blocking_pool().run(move || wanted.pick(bytes)).await {
                 Some(data) => return Ok(StoredEntries { first_index, data }),
-                None => format!("{file} is damaged"),
+                None => format!("{} is damaged", self.disk.path().join(&file).display()),
             },
             Err(error) => error.to_string(),
         };

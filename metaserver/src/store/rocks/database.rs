@@ -11,6 +11,7 @@ use rocksdb::{
 };
 
 use super::cache::BlockCache;
+use super::errors::fault_of;
 use crate::store::{BACKGROUND_NICE, MEMTABLE_BYTES_MIN, StoreFault, manifest};
 
 /// The budget of a store that is given none.
@@ -126,12 +127,14 @@ fn open(path: &Path, options: &Options) -> Result<Arc<DB>, StoreFault> {
     if let Err(error) = fs::set_permissions(path, fs::Permissions::from_mode(0o700)) {
         tracing::warn!(%error, dir = %path.display(), "other users of this machine may read the metadata here");
     }
+    manifest::repair_small_files(path)?;
     manifest::check(path)?;
     start_compaction_thread()?;
     // RocksDB's timer refuses a task if the wall clock steps back at that moment, as it may while a machine boots. Nothing is damaged.
     let met_clock_step = |error: &rocksdb::Error| error.as_ref().contains("Failed to register periodic task");
     let again = |error| if met_clock_step(&error) { DB::open(options, path) } else { Err(error) };
-    DB::open(options, path).or_else(again).or_else(again).map(Arc::new).map_err(|error| StoreFault::of("open", error))
+    let opened = DB::open(options, path).or_else(again).or_else(again);
+    opened.map(Arc::new).map_err(|error| StoreFault::of(&format!("open {}", path.display()), error))
 }
 
 /// Starts the one thread that compacts all databases of this process, unless it runs already. It inherits the priority of the
@@ -161,5 +164,5 @@ pub(super) fn write<'a>(
     }
     let mut options = WriteOptions::default();
     options.disable_wal(true);
-    db.write_opt(rocks, &options).map_err(|error| StoreFault::of("write", error))
+    db.write_opt(rocks, &options).map_err(|error| fault_of(db, "write", &error))
 }

@@ -15,6 +15,7 @@ use rocksdb::DB;
 
 use super::database::Tuning;
 use crate::store::StoreFault;
+use crate::store::damage::DamageRecord;
 use crate::store::hot::HotRows;
 
 const POINTER: &str = "state-current";
@@ -29,6 +30,8 @@ pub(super) struct StateDirectory {
     db: RefCell<Option<Arc<DB>>>,
     /// Cached rows of that database.
     pub(super) hot: RefCell<HotRows>,
+    /// What was found in that database.
+    pub(super) damage: RefCell<DamageRecord>,
     /// The folders that are removed when another state takes over: that of the database in use, and that of a damaged
     /// database beside which it was opened.
     in_use: RefCell<Vec<PathBuf>>,
@@ -44,7 +47,7 @@ impl StateDirectory {
     /// Opens the state in force, making it if there is none.
     pub(super) fn open(dir: &Path, tuning: Tuning) -> Result<StateDirectory, StoreFault> {
         fs::create_dir_all(dir).map_err(|error| StoreFault::of("create directory", error))?;
-        let path = match named_state(dir)? {
+        let path = match state_in_force(dir)? {
             Some(path) => path,
             None => {
                 let first = dir.join("state-1");
@@ -63,20 +66,25 @@ impl StateDirectory {
             fs::remove_dir_all(&path).map_err(|error| StoreFault::of("remove what was left over", error))?;
         }
         let db = tuning.open(&path)?;
-        let damaged = named_state(dir).ok().flatten();
-        StateDirectory::of(dir, tuning, db, damaged.into_iter().chain([path]).collect())
+        // With a damaged `state-current`, any folder may be the one in force.
+        let mut kept = match named_state(dir) {
+            Ok(Some(named)) if named.is_dir() => vec![named],
+            _ => numbered_folders(dir)?,
+        };
+        kept.push(path);
+        StateDirectory::of(dir, tuning, db, kept)
     }
 
     fn of(dir: &Path, tuning: Tuning, db: Arc<DB>, in_use: Vec<PathBuf>) -> Result<StateDirectory, StoreFault> {
         let mut folders = state_folders(dir).map_err(|error| StoreFault::of("list directory", error))?;
-        let number_of = |path: &PathBuf| path.file_name()?.to_str()?.strip_prefix(PREFIX)?.parse::<u32>().ok();
-        let last_number = folders.iter().chain(&in_use).filter_map(number_of).max().unwrap_or(0);
+        let last_number = folders.iter().chain(&in_use).filter_map(|path| number_of(path)).max().unwrap_or(0);
         folders.retain(|path| !in_use.contains(path));
         Ok(StateDirectory {
             dir: dir.to_owned(),
             tuning,
             db: RefCell::new(Some(db)),
             hot: RefCell::default(),
+            damage: RefCell::default(),
             in_use: RefCell::new(in_use),
             leftovers: RefCell::new(folders),
             last_number: Cell::new(last_number.into()),
@@ -100,6 +108,7 @@ impl StateDirectory {
         self.db()?;
         point_to(&self.dir, &path)?;
         self.hot.take();
+        self.damage.take();
         let db = self.db.replace(Some(db));
         let folders = self.in_use.replace(vec![path]);
         Ok(Garbage { db, folders, _busy: Arc::clone(&self.busy) })
@@ -168,14 +177,43 @@ impl Garbage {
     }
 }
 
+/// Like [`named_state`], but it writes a damaged `state-current` again if there is only one folder that it can have named.
+fn state_in_force(dir: &Path) -> Result<Option<PathBuf>, StoreFault> {
+    let fault = match named_state(dir) {
+        Ok(Some(named)) if !named.is_dir() => StoreFault(format!("{POINTER} names {}, which is gone", named.display())),
+        Err(fault) => fault,
+        sound => return sound,
+    };
+    match &numbered_folders(dir)?[..] {
+        // The folder is made after the file.
+        [] => Ok(None),
+        [only] => {
+            tracing::warn!(%fault, state = %only.display(), "{POINTER} is written again");
+            point_to(dir, only).map(|()| Some(only.clone()))
+        }
+        _ => Err(fault),
+    }
+}
+
 /// The folder that `state-current` names; `None` if there is no such file.
 fn named_state(dir: &Path) -> Result<Option<PathBuf>, StoreFault> {
-    match fs::read_to_string(dir.join(POINTER)) {
+    let pointer = dir.join(POINTER);
+    match fs::read_to_string(&pointer) {
         Ok(name) if name.starts_with(PREFIX) && !name.contains('/') => Ok(Some(dir.join(name))),
-        Ok(name) => Err(StoreFault(format!("state-current names {name:?}"))),
+        Ok(name) => Err(StoreFault(format!("{} names {name:?}", pointer.display()))),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(StoreFault::of("read state-current", error)),
+        Err(error) => Err(StoreFault::of(&format!("read {}", pointer.display()), error)),
     }
+}
+
+fn number_of(folder: &Path) -> Option<u32> {
+    folder.file_name()?.to_str()?.strip_prefix(PREFIX)?.parse().ok()
+}
+
+fn numbered_folders(dir: &Path) -> Result<Vec<PathBuf>, StoreFault> {
+    let mut folders = state_folders(dir).map_err(|error| StoreFault::of("list directory", error))?;
+    folders.retain(|folder| number_of(folder).is_some());
+    Ok(folders)
 }
 
 fn state_folders(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
