@@ -255,7 +255,7 @@ def test_a_damaged_copy_of_what_a_node_knows_of_itself_is_replaced(tmp_path):
     node = Node(tmp_path, "a", dirs=2)
     try:
         node.init()
-        for name in ("node.json", "tls.json"):
+        for name in ("node.json", "tls.json", "members"):
             path = node.dirs[0] / name
             whole = path.read_bytes()
             digit = next(at for at in reversed(range(len(whole))) if whole[at : at + 1].isdigit())
@@ -263,9 +263,8 @@ def test_a_damaged_copy_of_what_a_node_knows_of_itself_is_replaced(tmp_path):
             node.start()
             assert path.read_bytes() == whole, f"{name} is as it was"
             assert node.stop() == 0
-        # No other source records the directory's founders.
-        path = node.dirs[0] / "members"
-        path.write_bytes(path.read_bytes().replace(b"1", b"0", 1))
+        for path in [path for directory in node.dirs for path in directory.glob("*members")]:
+            path.write_bytes(path.read_bytes().replace(b"1", b"0", 1))
         done = subprocess.run([program(), "server", *map(str, node.dirs)], capture_output=True, text=True, timeout=60)
         assert done.returncode != 0 and "members" in done.stderr and "damaged" in done.stderr, done
     finally:

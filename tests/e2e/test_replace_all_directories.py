@@ -129,7 +129,7 @@ def test_a_directory_that_is_damaged_does_not_stop_the_others(tmp_path):
         server.start()
         check(server, bodies)
         assert list_path.read_bytes() == list_was and len(server.status()["disks"]) == 4
-        assert f"{key_path} is another key" in server.log.read_text()
+        assert key_path.read_bytes() == key_was
         told(server, "disk", "add", tmp_path / "next")
         assert (tmp_path / "next" / "root-key").read_bytes() == key_was
         assert server.stop() == 0
@@ -139,9 +139,8 @@ def test_a_directory_that_is_damaged_does_not_stop_the_others(tmp_path):
             path.write_bytes(was[:40] + bytes([was[40] ^ 1]) + was[41:])
             server.start()
             check(server, bodies)
-            assert "this directory is not served, the others are" in server.log.read_text()
+            assert path.read_bytes() == was and "this directory is not served" not in server.log.read_text()
             assert server.stop() == 0
-            path.write_bytes(was)
     finally:
         server.kill()
 

@@ -15,7 +15,7 @@ use crate::directories::added::{DirectoryList, FILE as DIRECTORIES_FILE};
 use crate::directories::document::{read, read_copies, write};
 use crate::directories::identity::DataDir;
 use crate::directories::naming::{NODE_FILE, NodeFile};
-use crate::directories::root_key;
+use crate::directories::{copies, root_key};
 
 /// The file with the root user's access key, for the operator.
 pub const CREDENTIALS: &str = "credentials";
@@ -69,9 +69,9 @@ impl IdentityFiles {
         for (name, text) in [(root_key::FILE, &self.root_key), (CREDENTIALS, &self.credentials)] {
             let failed = |error| NodeError::new(format!("{}: {error}", disk.path().join(name).display()));
             if let Some(text) = text
-                && disk.read_file(name).await.map_err(failed)?.is_none()
+                && !matches!(disk.read_file(name).await, Ok(Some(_)))
             {
-                disk.write_file(name, text).await.map_err(failed)?;
+                copies::write(disk, name, text).await.map_err(failed)?;
             }
         }
         let authority = self.authority.as_ref();

@@ -60,6 +60,8 @@ impl DirectoryList {
     /// stop the others.
     pub async fn open(&self, platform: &Platform, bases: &[DataDir]) -> Vec<DataDir> {
         let mounts = KnownMounts::read(platform, bases.iter().map(|base| base.disk.path())).await;
+        let cluster_of = |data_dir: &DataDir| data_dir.identity.as_ref().map(|own| own.cluster);
+        let is_of_cluster = |data_dir: &DataDir| bases.iter().any(|base| cluster_of(base) == cluster_of(data_dir));
         let mut data_dirs = Vec::new();
         for path in &self.added {
             if let Err(error) = mounts.check(platform, path).await {
@@ -68,6 +70,8 @@ impl DirectoryList {
             }
             match identity::open(platform, path).await {
                 Ok(data_dir) if data_dir.identity.is_some() && data_dir.members.is_some() => data_dirs.push(data_dir),
+                // The start writes `members` again.
+                Ok(data_dir) if data_dir.lacks_members && is_of_cluster(&data_dir) => data_dirs.push(data_dir),
                 Ok(_) => tracing::error!(
                     dir = %path.display(),
                     "this directory was added to the pool and is empty; if its disk is gone for good, say `bixi disk \

@@ -143,12 +143,15 @@ pub async fn found_or_join(
             )));
         }
     }
-    // Restore a lost `members` file from another directory.
+    // Restore a lost or damaged `members` file from another directory.
     for data_dir in data_dirs.iter_mut().filter(|data_dir| data_dir.lacks_members) {
         if data_dir.identity.as_ref().is_some_and(|own| own.cluster == first.cluster) {
-            tracing::warn!(dir = %data_dir.disk.path().display(), "its file `members` was missing and is written \
-                again");
-            identity::write_members(data_dir, &members).await?;
+            tracing::warn!(dir = %data_dir.disk.path().display(), "its file `members` was missing or damaged, and is \
+                written again");
+            if let Err(error) = identity::write_members(data_dir, &members).await {
+                tracing::warn!(%error, "the next start writes it");
+                data_dir.members = Some(members.clone());
+            }
         }
     }
     // A crash while `members` was being written left these founders without it. With new Raft ids they could never

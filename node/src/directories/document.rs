@@ -9,15 +9,21 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::checked_json::{decode, encode};
+use super::copies;
 use super::identity::DataDir;
 use crate::NodeError;
 
-/// Reads a file of a directory; `None` if it does not exist. Fails if it is unreadable or damaged.
+/// Reads a file of a directory; `None` if it does not exist. Fails if it is unreadable or damaged, and has no sound copy.
 pub async fn read<T: DeserializeOwned>(disk: &Disk, name: &str) -> Result<Option<T>, NodeError> {
-    let failed =
-        |error: &dyn std::fmt::Display| NodeError::new(format!("{}: {error}", disk.path().join(name).display()));
-    let bytes = disk.read_file(name).await.map_err(|error| failed(&error))?;
-    bytes.map(|bytes| decode(&bytes)).transpose().map_err(|error| failed(&error))
+    let path = disk.path().join(name);
+    let failed = |error: &dyn std::fmt::Display| {
+        NodeError::new(format!(
+            "{}: {error}; see docs/runbooks/replica-damaged.md for how to replace it",
+            path.display()
+        ))
+    };
+    let bytes = copies::read(disk, name).await.map_err(|error| failed(&error))?;
+    bytes.map(|bytes| decode(bytes.expose())).transpose().map_err(|error| failed(&error))
 }
 
 /// Reads a file in a directory that may not exist, and is not opened. `None` if it is absent, unreadable or damaged.
@@ -30,7 +36,7 @@ pub async fn write<T: Serialize>(disk: &Disk, name: &str, value: &T) -> Result<(
     let failed =
         |error: &dyn std::fmt::Display| NodeError::new(format!("{}: {error}", disk.path().join(name).display()));
     let text = encode(value).map_err(|error| failed(&error))?;
-    disk.write_file(name, &text).await.map_err(|error| failed(&error))
+    copies::write(disk, name, &text).await.map_err(|error| failed(&error))
 }
 
 /// Reads a file that every directory has a copy of, and returns the first intact copy with its directory. Damaged
@@ -55,7 +61,9 @@ pub async fn read_copies<'a, T: Serialize + DeserializeOwned>(
     };
     for (other, error) in damaged {
         tracing::warn!(%error, "replaced by the copy in {}", disk.path().display());
-        write(other, name, &value).await?;
+        if let Err(error) = write(other, name, &value).await {
+            tracing::warn!(%error, "this copy stays damaged");
+        }
     }
     Ok(Some((disk, value)))
 }

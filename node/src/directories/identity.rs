@@ -16,7 +16,7 @@ use proto::rows::DeviceClass;
 use serde::{Deserialize, Serialize};
 use types::ids::{ClusterId, StoreId};
 
-use super::checked_json;
+use super::{checked_json, copies};
 use crate::NodeError;
 
 /// Bytes of a slot of a store's data file.
@@ -62,7 +62,7 @@ pub struct DataDir {
     pub identity: Option<Identity>,
     /// Present once the founding was complete.
     pub members: Option<Members>,
-    /// `members` is missing although the directory holds a store. Initializing it again would destroy the data.
+    /// `members` is damaged, or missing although the directory holds a store. Initializing it again would destroy the data.
     pub lacks_members: bool,
     /// The name of a foreign file in an uninitialized directory.
     foreign: Option<String>,
@@ -84,8 +84,8 @@ impl DataDir {
         let path = self.disk.path().display();
         if self.lacks_members {
             return Err(NodeError::conflict(format!(
-                "{path} holds a store, but its file `members` is missing; restore it, or start with the other \
-                 directories of the same server, which have it too"
+                "{path} holds a store, but its file `members` is missing or damaged; restore it, or start with \
+                 the other directories of the same server, which have it too"
             )));
         }
         match &self.foreign {
@@ -111,7 +111,7 @@ pub fn is_of_a_store(name: &str) -> bool {
 }
 
 /// The entries allowed in a directory that has no store yet: identity files, and what file systems create.
-pub const IDENTITY_FILES: [&str; 16] = [
+pub const IDENTITY_FILES: [&str; 24] = [
     IDENTITY,
     MEMBERS,
     FOUNDING,
@@ -128,6 +128,14 @@ pub const IDENTITY_FILES: [&str; 16] = [
     "incarnation.json",
     "process.json",
     "lost+found",
+    "copy-of-identity",
+    "copy-of-members",
+    "copy-of-root-key",
+    "copy-of-directories",
+    "copy-of-incarnation.json",
+    "copy-of-authority.json",
+    "copy-of-tls.json",
+    "copy-of-node.json",
 ];
 
 /// Why a directory was not opened.
@@ -151,8 +159,8 @@ fn failed(disk: &Disk, error: &DiskError) -> NodeError {
     NodeError::new(format!("{}: {error}", disk.path().display()))
 }
 
-/// Opens and locks a directory and reads its identity. Fails if another process has locked it, if it is unreadable, or
-/// if its identity is damaged.
+/// Opens and locks a directory, repairs its small files and reads its identity. Fails if another process has locked it, if it is
+/// unreadable, or if its identity is damaged.
 pub async fn open(platform: &Platform, path: &std::path::Path) -> Result<DataDir, OpenError> {
     let disk = platform.open_disk(path).map_err(|error| {
         let text = format!("{}: {error}; choose another directory or fix its permissions", path.display());
@@ -166,16 +174,24 @@ pub async fn open(platform: &Platform, path: &std::path::Path) -> Result<DataDir
         error => OpenError::Disk(failed(&disk, &error)),
     })?;
     let unreadable = |error: DiskError| OpenError::Disk(failed(&disk, &error));
-    let identity = read_identity(&disk).await?;
+    let mut identity = read_identity(&disk).await?;
+    if identity.as_ref().is_some_and(has_copies) {
+        copies::repair(&disk).await;
+        // After a crash the file and its copy may have differed.
+        identity = read_identity(&disk).await?;
+    }
     let damaged = |text: String| OpenError::Disk(NodeError::new(format!("{}: {text}", path.display())));
-    let members = match disk.read_file(MEMBERS).await.map_err(unreadable)? {
-        None => None,
-        Some(bytes) => {
-            Some(checked_json::decode::<Members>(&bytes).map_err(|error| damaged(format!("file `members`: {error}")))?)
-        }
+    let members = match copies::read(&disk, MEMBERS).await {
+        Ok(bytes) => bytes.map(|bytes| checked_json::decode(bytes.expose()).map_err(|error| error.to_string())),
+        Err(error) if error.is_unreadable() => Some(Err(error.to_string())),
+        Err(error) => return Err(unreadable(error)),
     };
+    // The other directories of the process have the same file.
+    let is_damaged = matches!(members, Some(Err(_)));
+    let warn = |error: &String| tracing::warn!(file = %path.join(MEMBERS).display(), error, "this file is damaged");
+    let members: Option<Members> = members.and_then(|read| read.inspect_err(warn).ok());
     let names = if members.is_none() { disk.list().await.map_err(unreadable)? } else { Vec::new() };
-    let is_served = names.iter().any(|name| is_of_a_store(name));
+    let is_served = is_damaged || names.iter().any(|name| is_of_a_store(name));
     if identity.is_none() && (members.is_some() || is_served) {
         return Err(damaged(
             "file `identity` is missing but the directory is not empty; restore it, or empty the directory so that it \
@@ -201,17 +217,25 @@ async fn lock(platform: &Platform, disk: &Disk) -> Result<(), DiskError> {
 }
 
 /// Reads the identity of a directory without locking it; `None` if it has none. Fails if the identity file is
-/// unreadable or damaged.
+/// unreadable or damaged, and has no sound copy.
 pub async fn read_identity(disk: &Disk) -> Result<Option<Identity>, OpenError> {
-    let unreadable = |error: DiskError| OpenError::Disk(failed(disk, &error));
-    let Some(bytes) = disk.read_file(IDENTITY).await.map_err(unreadable)? else { return Ok(None) };
-    let identity = Identity::decode(&bytes).map_err(|error| {
+    let untrusted = |error: &dyn std::fmt::Display| {
         OpenError::Disk(NodeError::new(format!(
             "{}: {error}; the directory cannot be trusted. Restore the file `identity`, or empty the directory so \
              that it joins as a new store",
             disk.path().display()
         )))
-    })?;
+    };
+    let bytes = match copies::read(disk, IDENTITY).await {
+        Ok(Some(bytes)) => bytes,
+        Ok(None) => return Ok(None),
+        Err(error) if error.is_unreadable() => {
+            let text = format!("{error}. Check the disk's connection. If only this file is hit, restore it");
+            return Err(OpenError::Disk(NodeError::new(text)));
+        }
+        Err(error) => return Err(OpenError::Disk(failed(disk, &error))),
+    };
+    let identity = Identity::decode(bytes.expose()).map_err(|error| untrusted(&error))?;
     if identity.feature_level > level::CURRENT {
         return Err(OpenError::Refused(NodeError::conflict(format!(
             "{}: the cluster is at feature level {}, and this version of bixi knows levels up to {}; start a newer one",
@@ -258,9 +282,17 @@ pub async fn raised(mut data_dir: DataDir, feature_level: u64) -> Result<DataDir
 
 /// Writes a directory's identity, durably.
 pub async fn write_identity(data_dir: &mut DataDir, identity: Identity) -> Result<(), NodeError> {
-    data_dir.disk.write_file(IDENTITY, &identity.encode()).await.map_err(|error| failed(&data_dir.disk, &error))?;
+    let disk = &data_dir.disk;
+    copies::write(disk, IDENTITY, &identity.encode()).await.map_err(|error| failed(disk, &error))?;
+    if has_copies(&identity) && !data_dir.identity.as_ref().is_some_and(has_copies) {
+        copies::make(disk).await;
+    }
     data_dir.identity = Some(identity);
     Ok(())
+}
+
+fn has_copies(identity: &Identity) -> bool {
+    identity.feature_level >= level::BOUNDED_DAMAGE
 }
 
 /// Durably marks the directory's replica as never started.
@@ -274,8 +306,8 @@ pub async fn begin_founding(data_dir: &DataDir) -> Result<(), NodeError> {
 
 /// Whether the replica in this directory is yet to be started for the first time.
 pub async fn is_founding(data_dir: &DataDir) -> Result<bool, NodeError> {
-    let found = data_dir.disk.read_file(FOUNDING).await.map_err(|error| failed(&data_dir.disk, &error))?;
-    Ok(found.is_some())
+    let names = data_dir.disk.list().await.map_err(|error| failed(&data_dir.disk, &error))?;
+    Ok(names.iter().any(|name| name == FOUNDING))
 }
 
 /// Removes the marker after the replica's first start.
@@ -289,7 +321,7 @@ pub async fn founding_is_over(data_dir: &DataDir) -> Result<(), NodeError> {
 /// Writes a directory's `members`, durably: from then on it belongs to the cluster.
 pub async fn write_members(data_dir: &mut DataDir, members: &Members) -> Result<(), NodeError> {
     let text = checked_json::encode(members).map_err(|error| NodeError::new(error.to_string()))?;
-    data_dir.disk.write_file(MEMBERS, &text).await.map_err(|error| failed(&data_dir.disk, &error))?;
+    copies::write(&data_dir.disk, MEMBERS, &text).await.map_err(|error| failed(&data_dir.disk, &error))?;
     (data_dir.members, data_dir.lacks_members) = (Some(members.clone()), false);
     Ok(())
 }

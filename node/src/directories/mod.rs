@@ -3,6 +3,7 @@
 pub mod added;
 pub mod bootstrap;
 pub mod checked_json;
+pub mod copies;
 pub mod document;
 pub mod identity;
 pub mod incarnation;

@@ -20,8 +20,8 @@ pub async fn without_replica(mut data_dir: DataDir) -> Result<DataDir, NodeError
 
 /// Whether files of an earlier replica remain.
 pub async fn left_over(data_dir: &DataDir) -> Result<bool, NodeError> {
-    let found = data_dir.disk.read_file("ballot").await;
-    Ok(found.map_err(|error| failed(data_dir, &error))?.is_some())
+    let names = data_dir.disk.list().await.map_err(|error| failed(data_dir, &error))?;
+    Ok(names.iter().any(|name| name == "ballot"))
 }
 
 /// Deletes the replica files in a directory whose identity names no replica. None of them may be open.

@@ -24,6 +24,7 @@ use platform::Platform;
 use platform::disk::Disk;
 use proto::level;
 
+use super::copies;
 use super::identity::DataDir;
 use crate::NodeError;
 
@@ -42,15 +43,15 @@ fn parsed(text: &Secret<Vec<u8>>, place: &Path) -> Result<RootKey, NodeError> {
 
 async fn read(disk: &Disk) -> Result<Option<RootKey>, NodeError> {
     let place = disk.path().join(FILE);
-    let text = disk.read_file(FILE).await;
+    let text = copies::read(disk, FILE).await;
     let text = text.map_err(|error| NodeError::new(format!("{}: {error}", place.display())))?;
-    text.map(|text| parsed(&Secret::new(text), &place)).transpose()
+    text.map(|text| parsed(&text, &place)).transpose()
 }
 
 /// Keeps a root key in a directory, durably.
 pub async fn write(disk: &Disk, root: &RootKey) -> Result<(), NodeError> {
     let place = disk.path().join(FILE);
-    let written = disk.write_file(FILE, root.text().expose().as_bytes()).await;
+    let written = copies::write(disk, FILE, root.text().expose().as_bytes()).await;
     written.map_err(|error| NodeError::new(format!("{}: {error}", place.display())))
 }
 
@@ -59,7 +60,7 @@ pub async fn write_named(disk: &Disk, root: &RootKey) -> Result<(), NodeError> {
     let name = format!("{FILE}.{}", hex_encode(&root.name()));
     let text = root.text();
     let failed = |error| NodeError::new(format!("{}: {error}", disk.path().join(&name).display()));
-    let stored = disk.read_file(&name).await.map_err(failed)?.map(Secret::new);
+    let stored = disk.read_file(&name).await.ok().flatten().map(Secret::new);
     if stored.is_none_or(|stored| stored.expose() != text.expose().as_bytes()) {
         disk.write_file(&name, text.expose().as_bytes()).await.map_err(failed)?;
     }
@@ -133,7 +134,9 @@ async fn held(disks: &[&Disk]) -> Result<Option<RootKey>, NodeError> {
     let (found, damaged) = counted(disks).await;
     match damaged {
         // Never generate a new key in place of a damaged one.
-        Some(error) if found.is_empty() => return Err(error),
+        Some(error) if found.is_empty() => {
+            return Err(NodeError { text: format!("{error}; restore the file from its backup"), ..error });
+        }
         Some(error) => tracing::error!(%error, "this copy of the root key is not counted on"),
         None => {}
     }
@@ -174,7 +177,10 @@ pub async fn keep(platform: &Platform, disks: &[&Disk], may_make: bool) -> Resul
         match read(disk).await {
             Ok(None) => write(disk, &root).await?,
             Ok(Some(_)) => {}
-            Err(error) => tracing::warn!(%error, "the root key is not copied there"),
+            Err(error) => match write(disk, &root).await {
+                Ok(()) => tracing::warn!(%error, "the root key is written again from another directory"),
+                Err(error) => tracing::warn!(%error, "the root key is not copied there"),
+            },
         }
     }
     Ok(Some(root))
@@ -208,7 +214,7 @@ pub async fn load(
                     return Err(NodeError::conflict(text));
                 }
                 Some(_) => tracing::warn!("--root-key is given, and {FILE} is still in a directory beside the data"),
-                None => {}
+                None => remove_copies(data_dirs, &root).await,
             }
             Some(root)
         }
@@ -222,10 +228,29 @@ pub async fn load(
     if root.is_none() {
         tracing::warn!("there is no {FILE}: encrypted volumes cannot be served by this process's metaserver");
     }
-    let keyring = Keyring::new(root);
-    let next = path.and_then(|path| read_next(path).ok());
-    named(&disks(data_dirs)).await.into_iter().chain(next).for_each(|root| keyring.add(root));
+    let keyring = with_named(Keyring::new(root), data_dirs).await;
+    path.and_then(|path| read_next(path).ok()).into_iter().for_each(|next| keyring.add(next));
     Ok(keyring)
+}
+
+/// Adds the keys that the directories keep under their names.
+pub async fn with_named(keyring: Keyring, data_dirs: &[DataDir]) -> Keyring {
+    named(&disks(data_dirs)).await.into_iter().for_each(|root| keyring.add(root));
+    keyring
+}
+
+/// An operator who has moved the key away from the data wants no copy of it there.
+async fn remove_copies(data_dirs: &[DataDir], given: &RootKey) {
+    let name = copies::name_of_copy(FILE);
+    for disk in disks(data_dirs) {
+        let copy = Secret::new(disk.read_file(&name).await.ok().flatten().unwrap_or_default());
+        // If the operator has given a wrong file, this may be the last copy of the right key.
+        if copy.expose().starts_with(given.text().expose().trim_end().as_bytes())
+            && let Err(error) = disk.remove(&name).await
+        {
+            tracing::warn!(%error, "a copy of the root key stays beside the data");
+        }
+    }
 }
 
 fn disks(data_dirs: &[DataDir]) -> Vec<&Disk> {

@@ -28,7 +28,7 @@ use crate::directories::identity::{self, DataDir, Members, OpenError};
 use crate::directories::mounts::KnownMounts;
 use crate::directories::naming::Naming;
 use crate::directories::state_dir::StateDir;
-use crate::directories::{checked_json, incarnation, replica_files};
+use crate::directories::{checked_json, copies, incarnation, replica_files};
 use crate::stores::registration::{DiskLocation, RegisteredDisks};
 use crate::stores::vitals::Vitals;
 use crate::stores::{Stores, wait_until_open};
@@ -402,7 +402,7 @@ impl Directories {
         // Every directory gets the list, because the next start may have any of them on its command line.
         let served = self.data_dirs().into_iter().map(|data_dir| data_dir.disk);
         for disk in served.chain(new.cloned()) {
-            match disk.write_file(FILE, &bytes).await {
+            match copies::write(&disk, FILE, &bytes).await {
                 Ok(()) => written += 1,
                 Err(error) => last = format!("{}/{FILE}: {error}", disk.path().display()),
             }

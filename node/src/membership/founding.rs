@@ -271,16 +271,22 @@ async fn remember(data_dirs: &[DataDir], file: &NodeFile) -> Result<(), NodeErro
 }
 
 /// Loads a node's certificates at startup. If the authority is here, old ones are renewed before the first connection,
-/// because peers refuse an expired certificate. Fails if no directory has certificates, or if a disk fails.
+/// because peers refuse an expired certificate. It also replaces damaged ones. Fails if no directory has certificates or the
+/// authority, or if a disk fails.
 pub async fn certificates(
     platform: &Platform,
     data_dirs: &[DataDir],
     name: &str,
 ) -> Result<NodeCertificates, NodeError> {
-    let lacking = || NodeError::new(format!("no directory of this node holds {FILE}; restore it, or join again"));
-    let held = IdentityFiles::of(platform, data_dirs, true).await.trust().0.ok_or_else(lacking)?;
-    let authority = identity_files::authority(platform, data_dirs).await?;
-    let Some((authority, trusted)) = authority.filter(|_| is_old(platform, &held)) else { return Ok(held) };
+    let lacking =
+        || NodeError::new(format!("no directory of this node holds a sound {FILE}; restore it, or join again"));
+    let held = IdentityFiles::of(platform, data_dirs, true).await.trust().0;
+    // The worker that renews certificates fetches a damaged authority from another node.
+    let authority = identity_files::authority(platform, data_dirs).await;
+    let authority =
+        authority.inspect_err(|error| tracing::error!(%error, "this node issues no certificates")).unwrap_or(None);
+    let is_due = held.as_ref().is_none_or(|held| is_old(platform, held));
+    let Some((authority, trusted)) = authority.filter(|_| is_due) else { return held.ok_or_else(lacking) };
     let made = authority.issue(platform, name, Roles::ALL, NODE_DAYS, &trusted)?;
     identity_files::put(data_dirs, FILE, &made).await?;
     Ok(made)

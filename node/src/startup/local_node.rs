@@ -117,8 +117,15 @@ impl LocalNode {
             (Some(own), None) => Some(listen(platform, &own.internal, "--internal-addr").await?),
             (None, _) => None,
         };
-        let keyring =
-            root_key::load(platform, &data_dirs, key_file, founding::is_source(&data_dirs[..given_count])).await?;
+        let is_source = founding::is_source(&data_dirs[..given_count]);
+        let keyring = match root_key::load(platform, &data_dirs, key_file, is_source).await {
+            // The worker that renews certificates fetches the key.
+            Err(error) if file.is_some() && key_file.is_none() && !root_key::is_in(&data_dirs).await => {
+                tracing::error!(%error, "encrypted data is not served here until another node has given the root key");
+                root_key::with_named(Keyring::default(), &data_dirs).await
+            }
+            loaded => loaded?,
+        };
         for data_dir in &data_dirs {
             replica_files::clear(data_dir).await?;
         }
