@@ -211,7 +211,13 @@ impl ReplicaMembership {
     /// Retires local replicas that have left the group.
     async fn retire_unlisted(&mut self, facts: &ClusterFacts) -> Result<(), NodeError> {
         let now = self.meta.platform().clock().now();
-        let here: Vec<u64> = self.replicas.servers().iter().map(|server| server.replica().raft_id()).collect();
+        let mut servers = self.replicas.servers();
+        // The group still lists its damaged predecessor, whose files are kept until the refill has ended.
+        servers.retain(|server| {
+            let replica = server.replica();
+            replica.awaited_refill().is_none() || !facts.group.values().any(|address| address == replica.address())
+        });
+        let here: Vec<u64> = servers.iter().map(|server| server.replica().raft_id()).collect();
         self.unlisted.retain(|id, _| here.contains(id) && !facts.group.contains_key(id));
         for raft_id in here {
             if facts.group.contains_key(&raft_id) {

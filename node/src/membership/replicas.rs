@@ -15,14 +15,18 @@ use client::meta::{MetaClient, MetaError};
 use metaserver::server::MetaServer;
 use metaserver::server::keyring::Keyring;
 use platform::Platform;
+use platform::worker::{Next, Problem, StepResult, Worker};
 use proto::ask;
+use proto::query::health::StoppedReplica;
 use proto::rows::{DiskRow, DiskState};
 use rpc::peers::{Peers, split_address};
 
-use super::supervisor::{Group, ReplicaSettings, ReplicaSpec, SupervisedReplica};
+use super::supervisor::{
+    Group, RESTART_PAUSE, RESTART_PAUSE_MAX, ReplicaSettings, ReplicaSpec, StartFailure, SupervisedReplica,
+};
 use crate::NodeError;
 use crate::directories::identity::{self, DataDir};
-use crate::directories::naming::Naming;
+use crate::directories::naming::{Naming, local};
 use crate::directories::replica_files::left_over;
 use crate::stores::registration::RegisteredDisks;
 
@@ -46,6 +50,18 @@ pub enum ReplicaAction {
     Leave(u64),
 }
 
+/// A replica that has not started since the process has.
+pub struct UnstartedReplica {
+    pub spec: ReplicaSpec,
+    pub failure: StartFailure,
+}
+
+impl UnstartedReplica {
+    fn dir(&self) -> &Path {
+        self.spec.data_dir.disk.path()
+    }
+}
+
 struct SharedReplicas {
     platform: Platform,
     peers: Peers,
@@ -57,6 +73,7 @@ struct SharedReplicas {
     keyring: Keyring,
     settings: ReplicaSettings,
     running: RefCell<Vec<SupervisedReplica>>,
+    unstarted: RefCell<Vec<UnstartedReplica>>,
 }
 
 /// The replicas. Cheap to clone.
@@ -84,7 +101,32 @@ impl Replicas {
             keyring,
             settings,
             running: RefCell::new(running),
+            unstarted: RefCell::default(),
         }))
+    }
+
+    /// Tries to start a replica until it runs, leaves the group or loses its directory.
+    pub fn keep_trying(&self, replica: UnstartedReplica) {
+        let dir = replica.dir().to_owned();
+        self.0.unstarted.borrow_mut().push(replica);
+        self.0.platform.spawn_worker(ReplicaStart { replicas: self.clone(), dir, pause: None });
+    }
+
+    /// The replicas here that are stopped, do not start, have met damage, or are set aside and not refilled yet.
+    pub fn stopped(&self) -> Vec<StoppedReplica> {
+        let unstarted = self.0.unstarted.borrow();
+        let running = self.0.running.borrow();
+        let unstarted = unstarted.iter().map(|one| one.failure.report(one.dir()));
+        unstarted.chain(running.iter().filter_map(SupervisedReplica::report)).collect()
+    }
+
+    /// Makes a replica that has started reachable in its process.
+    pub fn register_local(peers: &Peers, replica: &SupervisedReplica) {
+        let server = replica.server();
+        peers.register_local(server.replica().address(), replica.handler());
+        // The replica is also registered under its address from before the process became a cluster node, which local replicas
+        // may still use.
+        peers.register_local(&local(server.replica().raft_id()), replica.handler());
     }
 
     pub fn peers(&self) -> &Peers {
@@ -142,6 +184,7 @@ impl Replicas {
 
     /// Stops the replica in a removed directory. On a cluster node it leaves the group first.
     pub fn stop_in(&self, dir: &Path) {
+        self.0.unstarted.borrow_mut().retain(|one| one.dir() != dir);
         if self.0.naming.is_cluster_node() {
             let raft_id = {
                 let running = self.0.running.borrow();
@@ -316,6 +359,9 @@ impl Replicas {
     /// refuses.
     pub async fn leave_group(&self, raft_id: u64) -> Result<bool, NodeError> {
         self.0.meta.leave_replica(raft_id).await.map_err(|error| NodeError::new(error.to_string()))?;
+        let is_it =
+            |one: &UnstartedReplica| one.spec.data_dir.identity.as_ref().is_some_and(|own| own.raft_id == raft_id);
+        self.0.unstarted.borrow_mut().retain(|one| !is_it(one));
         let gone = {
             let mut running = self.0.running.borrow_mut();
             let at = running.iter().position(|one| one.server().replica().raft_id() == raft_id);
@@ -393,5 +439,52 @@ impl Replicas {
         self.0.registered_disks.has_replica(store, &address);
         self.0.running.borrow_mut().push(replica);
         Ok(data_dir)
+    }
+}
+
+/// The worker of [`Replicas::keep_trying`].
+struct ReplicaStart {
+    replicas: Replicas,
+    dir: PathBuf,
+    /// The last pause; the first step only waits.
+    pause: Option<Duration>,
+}
+
+impl Worker for ReplicaStart {
+    fn name(&self) -> String {
+        "replica-supervisor".to_owned()
+    }
+
+    fn state(&self) -> String {
+        format!("{}: not started", self.dir.display())
+    }
+
+    async fn step(&mut self) -> StepResult {
+        let shared = &self.replicas.0;
+        let position = || shared.unstarted.borrow().iter().position(|one| one.dir() == self.dir);
+        let Some(at) = position() else { return Ok(Next::Done) };
+        let Some(pause) = self.pause.map(|pause| (pause * 2).min(RESTART_PAUSE_MAX)) else {
+            self.pause = Some(RESTART_PAUSE);
+            return Ok(Next::After(RESTART_PAUSE));
+        };
+        let spec = shared.unstarted.borrow()[at].spec.clone();
+        match (SupervisedReplica::try_start(spec).await, position()) {
+            (Ok(replica), Some(at)) => {
+                tracing::warn!(dir = %self.dir.display(), "a metaserver replica that did not start runs now");
+                shared.unstarted.borrow_mut().remove(at);
+                Replicas::register_local(&shared.peers, &replica);
+                shared.meta.add_address(replica.server().replica().address());
+                shared.running.borrow_mut().push(replica);
+            }
+            (Ok(replica), None) => replica.retire("it was given up while it started"),
+            (Err(failure), Some(at)) => {
+                let problem = Problem::new("the replica does not start", &failure.text, pause).without_backoff();
+                shared.unstarted.borrow_mut()[at].failure = failure;
+                self.pause = Some(pause);
+                return Err(problem);
+            }
+            (Err(_), None) => {}
+        }
+        Ok(Next::Done)
     }
 }

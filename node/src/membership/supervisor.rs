@@ -1,7 +1,8 @@
 //! Starts metadata replicas and restarts them when they stop.
 //!
 //! A replica stops when its disk fails or its state diverges from the others. It is then recovered from its directory
-//! as at process start, with exponential backoff.
+//! as at process start, with exponential backoff. One whose state is damaged is started as a new incarnation, which the others
+//! refill. If they do not admit that, the damaged one gets another turn, since they may need its vote.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -21,6 +22,7 @@ use platform::clock::Instant;
 use platform::injected::InjectedBugs;
 use platform::worker::{Next, Problem, StepResult, Worker};
 use proto::level;
+use proto::query::health::StoppedReplica;
 use proto::service::{class, code};
 use rpc::call::{Handler, Reply};
 use rpc::peers::Peers;
@@ -43,8 +45,10 @@ pub struct Group {
 
 /// The interval for checking that the replica runs, and the first and the longest delay before a restart.
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
-const RESTART_PAUSE: Duration = Duration::from_secs(2);
-const RESTART_PAUSE_MAX: Duration = Duration::from_secs(120);
+pub(super) const RESTART_PAUSE: Duration = Duration::from_secs(2);
+pub(super) const RESTART_PAUSE_MAX: Duration = Duration::from_secs(120);
+/// How long the successor of a damaged replica waits to be admitted: this long, and up to as long again at random.
+const ADMISSION_PATIENCE_MS: u64 = 10_000;
 /// The interval for checking that a stopped replica has closed its files.
 const CLOSE_POLL: Duration = Duration::from_millis(100);
 
@@ -107,6 +111,7 @@ impl ReplicaSettings {
 }
 
 /// What a replica is started with, each time.
+#[derive(Clone)]
 pub struct ReplicaSpec {
     pub platform: Platform,
     pub peers: Peers,
@@ -121,11 +126,39 @@ pub struct ReplicaSpec {
     pub settings: ReplicaSettings,
 }
 
+/// Why a replica does not start.
+#[derive(Clone)]
+pub struct StartFailure {
+    /// With the directory and the remedy.
+    pub text: String,
+    /// What is wrong with its files, if they are the reason.
+    damage: Option<String>,
+}
+
+impl StartFailure {
+    pub(super) fn report(&self, dir: &Path) -> StoppedReplica {
+        StoppedReplica {
+            dir: dir.display().to_string(),
+            why: self.damage.as_ref().unwrap_or(&self.text).clone(),
+            is_damaged: self.damage.is_some(),
+            awaits_refill: false,
+        }
+    }
+}
+
+impl From<NodeError> for StartFailure {
+    fn from(error: NodeError) -> StartFailure {
+        StartFailure { text: error.text, damage: None }
+    }
+}
+
 struct SharedReplica {
     start: ReplicaSpec,
     server: RefCell<MetaServer>,
     is_retired: Cell<bool>,
     is_state_handed_over: Cell<bool>,
+    /// Why the last attempt to start the replica again has failed.
+    start_failure: RefCell<Option<StartFailure>>,
 }
 
 /// A replica that is kept running. Cheap to clone.
@@ -136,6 +169,11 @@ impl SupervisedReplica {
     /// Starts the replica. Fails on a disk error, or if it has damage that only peers could repair and there are no
     /// peers.
     pub async fn start(start: ReplicaSpec) -> Result<SupervisedReplica, NodeError> {
+        SupervisedReplica::try_start(start).await.map_err(|failure| NodeError::new(failure.text))
+    }
+
+    /// Like [`SupervisedReplica::start`], for a caller that goes on without the replica.
+    pub async fn try_start(start: ReplicaSpec) -> Result<SupervisedReplica, StartFailure> {
         let server = start_once(&start, None).await?;
         let platform = start.platform.clone();
         let kept = SupervisedReplica(Rc::new(SharedReplica {
@@ -143,13 +181,15 @@ impl SupervisedReplica {
             server: RefCell::new(server),
             is_retired: Cell::new(false),
             is_state_handed_over: Cell::new(false),
+            start_failure: RefCell::default(),
         }));
         platform.spawn_worker(ReplicaSupervisor {
             replica: kept.clone(),
             pause: RESTART_PAUSE,
             started: platform.clock().now(),
             is_restart_due: false,
-            start_error: None,
+            admission_deadline: None,
+            later_contacts: BTreeMap::new(),
         });
         Ok(kept)
     }
@@ -161,6 +201,21 @@ impl SupervisedReplica {
 
     pub fn dir(&self) -> &Path {
         self.0.start.data_dir.disk.path()
+    }
+
+    /// What keeps it from being a sound member, if anything does.
+    pub(super) fn report(&self) -> Option<StoppedReplica> {
+        if let Some(failure) = &*self.0.start_failure.borrow() {
+            return Some(failure.report(self.dir()));
+        }
+        let server = self.server();
+        let replica = server.replica();
+        let damage = replica.damage();
+        let refill = replica.awaited_refill();
+        let is_damaged = damage.is_some() || refill.is_some();
+        let awaits_refill = refill.is_some() || is_damaged && replica.stopped().is_some() && replica.has_peers();
+        let why = damage.or(refill).or(replica.stopped())?;
+        Some(StoppedReplica { dir: self.dir().display().to_string(), why, is_damaged, awaits_refill })
     }
 
     /// Stops it permanently, and closes its files in the background.
@@ -203,15 +258,17 @@ struct ReplicaSupervisor {
     /// The time of the last attempt to start.
     started: Instant,
     is_restart_due: bool,
-    /// Why the last attempt to start the replica again has failed.
-    start_error: Option<String>,
+    /// When a new incarnation that is not admitted gives way to its damaged predecessor.
+    admission_deadline: Option<Instant>,
+    /// The other members that the replica has last known. A founder's process may have started before there were any.
+    later_contacts: BTreeMap<u64, String>,
 }
 
 impl ReplicaSupervisor {
     /// The steps between two attempts count as failed too, so that the time of the failure adds up.
     fn next_after(&self, pause: Duration) -> StepResult {
-        match &self.start_error {
-            Some(error) => Err(Problem::new("the replica does not start", error, pause).without_backoff()),
+        match &*self.replica.0.start_failure.borrow() {
+            Some(failure) => Err(Problem::new("the replica does not start", &failure.text, pause).without_backoff()),
             None => Ok(Next::After(pause)),
         }
     }
@@ -236,9 +293,16 @@ impl Worker for ReplicaSupervisor {
             return Ok(if is_done { Next::Done } else { Next::After(CLOSE_POLL) });
         }
         if server.replica().stopped().is_none() {
-            return Ok(Next::After(CHECK_PERIOD));
+            if self.admission_deadline.is_none_or(|at| clock.now() < at) || !server.replica().is_unadmitted() {
+                return Ok(Next::After(CHECK_PERIOD));
+            }
+            shared.start.platform.cover("damaged replica gets another turn");
+            server.replica().retire("no majority has admitted the successor of a damaged replica");
+            self.pause = RESTART_PAUSE;
+            self.is_restart_due = true;
         }
         if !self.is_restart_due {
+            server.replica().record_damage().await;
             if clock.now().saturating_since(self.started) > RESTART_PAUSE_MAX * 2 {
                 self.pause = RESTART_PAUSE;
             }
@@ -251,17 +315,32 @@ impl Worker for ReplicaSupervisor {
         }
         self.is_restart_due = false;
         self.pause = (self.pause * 2).min(RESTART_PAUSE_MAX);
+        let damage = server.replica().damage().filter(|_| server.replica().has_peers());
         let distrust = server.replica().stopped().filter(|_| server.replica().must_rejoin());
-        match start_once(&shared.start, distrust).await {
+        let is_for_damage = damage.is_some();
+        if server.replica().applied() > 0 {
+            self.later_contacts = server.replica().group();
+            self.later_contacts.remove(&server.replica().raft_id());
+        }
+        let mut spec = shared.start.clone();
+        spec.group.contacts.extend(self.later_contacts.clone());
+        match start_once(&spec, damage.or(distrust)).await {
+            Ok(again) if shared.is_retired.get() => {
+                again.replica().retire("it was retired while it started");
+                *shared.server.borrow_mut() = again;
+            }
             Ok(again) => {
-                self.start_error = None;
+                let patience_ms =
+                    || ADMISSION_PATIENCE_MS + shared.start.platform.random().below(ADMISSION_PATIENCE_MS);
+                self.admission_deadline = is_for_damage.then(|| clock.now() + Duration::from_millis(patience_ms()));
+                shared.start_failure.take();
                 tracing::warn!(name = shared.start.name, "a metaserver replica that had stopped runs again");
                 *shared.server.borrow_mut() = again;
                 shared.start.platform.cover("replica that stopped is started again");
             }
-            Err(error) => {
-                tracing::warn!(%error, "a metaserver replica that has stopped does not start yet");
-                self.start_error = Some(error.to_string());
+            Err(failure) => {
+                tracing::warn!(error = failure.text, "a metaserver replica that has stopped does not start yet");
+                shared.start_failure.replace(Some(failure));
             }
         }
         self.started = clock.now();
@@ -270,9 +349,9 @@ impl Worker for ReplicaSupervisor {
 }
 
 /// With a reason to `distrust` what the directory holds, the replica rejoins under a new id.
-async fn start_once(start: &ReplicaSpec, distrust: Option<String>) -> Result<MetaServer, NodeError> {
+async fn start_once(start: &ReplicaSpec, distrust: Option<String>) -> Result<MetaServer, StartFailure> {
     let ReplicaSpec { platform, peers, data_dir, name, address, group, keyring, settings } = start;
-    let Some(identity) = &data_dir.identity else { return Err(NodeError::new("directory without identity")) };
+    let identity = data_dir.identity.as_ref().ok_or_else(|| NodeError::new("directory without identity"))?;
     let path = data_dir.disk.path().to_owned();
     let failed = |error: &dyn std::fmt::Display| NodeError::new(format!("metaserver in {}: {error}", path.display()));
     let state = settings.engine.open(platform, data_dir).await.map_err(|error| failed(&error))?;
@@ -305,11 +384,14 @@ async fn start_once(start: &ReplicaSpec, distrust: Option<String>) -> Result<Met
     let started =
         MetaServer::start(platform, disk, state.store, peers, name.clone(), config, settings.times, keyring).await;
     settings.engine.started(&started);
-    let server = started.map_err(|error| failed(&error))?;
+    let server = started.map_err(|error| {
+        let damage = if let StartError::Damaged(why) = &error { Some(why.clone()) } else { None };
+        StartFailure { text: failed(&error).text, damage }
+    })?;
     if founding && let Err(error) = identity::founding_is_over(data_dir).await {
         // The next attempt must not find this one running in the same directory.
         server.replica().retire("its directory cannot be written");
-        return Err(error);
+        return Err(error.into());
     }
     Ok(server)
 }

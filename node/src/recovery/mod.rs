@@ -23,3 +23,6 @@ impl From<StoreFault> for NodeError {
         NodeError::new(fault.to_string())
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -11,7 +11,7 @@
 //! After a crash at any step the same command starts over. Other nodes are not changed before the new state is durable.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use metaserver::backup::directory::Reach;
@@ -30,7 +30,7 @@ use super::sources::{Source, SourceKind, close};
 use crate::directories::added::DirectoryList;
 use crate::directories::bootstrap::open_data_dirs;
 use crate::directories::identity::{self, DataDir};
-use crate::directories::incarnation::{self, UnfinishedRecovery};
+use crate::directories::incarnation::{self, SET_ASIDE, UnfinishedRecovery};
 use crate::directories::known_nodes::KnownNodes;
 use crate::directories::naming::{NODE_FILE, Naming, NodeFile};
 use crate::directories::{document, replica_files};
@@ -68,6 +68,8 @@ pub struct RecoveryPlan {
     /// Whether the source predates an earlier recovery, so that all changes since that recovery are lost.
     pub undoes_recovery: bool,
     pub damage: Option<String>,
+    /// The error of rows that stay unreadable.
+    pub damaged_rows: Option<String>,
     pub incarnation: u64,
     /// The other nodes that answer, and those that do not.
     pub present: Vec<String>,
@@ -105,6 +107,12 @@ impl Recovery {
             let text = format!("{damage}. Use another source, or say --up-to-damage to lose what follows");
             return Err(NodeError::conflict(text));
         }
+        if let Some(why) = source.damaged_rows.as_ref().filter(|_| !options.up_to_damage) {
+            return Err(NodeError::conflict(format!(
+                "{why}. Recover on a node with a sound replica, or name a backup with --from. If there is neither, say \
+                 --up-to-damage to go on with rows that cannot be read"
+            )));
+        }
         // An older program has kept no list of the nodes.
         if let SourceKind::Replica(replica) = &source.kind
             && node.add_nodes_of(&replica.disks()?, &mut others)
@@ -131,6 +139,7 @@ impl Recovery {
             copied_bytes: if node.holds(&source) { 0 } else { source.bytes },
             undoes_recovery,
             damage: source.damage.clone(),
+            damaged_rows: source.damaged_rows.clone(),
             incarnation,
             present,
             absent,
@@ -173,7 +182,8 @@ impl Recovery {
     /// place. Returns the index of the directory for the new state.
     async fn make_room(&mut self) -> Result<usize, NodeError> {
         let node = &mut self.node;
-        let in_place = node.data_dirs.iter().position(|data_dir| data_dir.disk.path() == self.source.path);
+        let own = node.data_dirs.iter().position(|data_dir| data_dir.disk.path() == self.source.path);
+        let in_place = own.filter(|_| !self.source.is_log_alone);
         let suits_less = |data_dir: &DataDir| {
             (data_dir.device() != DeviceClass::Ssd, data_dir.identity.as_ref().is_none_or(|own| own.raft_id == 0))
         };
@@ -217,7 +227,7 @@ impl StoppedNode {
         let (mut data_dirs, _) = open_data_dirs(platform, dirs, None).await?;
         let added = DirectoryList::read(&data_dirs).await?;
         data_dirs.extend(added.open(platform, &data_dirs).await);
-        data_dirs.retain(|data_dir| data_dir.members.is_some());
+        data_dirs.retain(|data_dir| data_dir.members.is_some() || data_dir.lacks_members);
         let Some(own) = data_dirs.first().and_then(|data_dir| data_dir.identity.clone()) else {
             return Err(NodeError::conflict(
                 "none of these directories belongs to a cluster; give those of a node that is left",
@@ -339,9 +349,10 @@ impl StoppedNode {
         let platform = &self.platform;
         let engine = &*options.engine;
         let from = options.from.as_ref().or(self.unfinished.as_ref().and_then(|unfinished| unfinished.from.as_ref()));
+        let from = from.map(|path| self.where_it_is_now(path));
         let mut best = None;
         if let Some(path) = from.filter(|path| self.data_dirs.iter().all(|data_dir| data_dir.disk.path() != *path)) {
-            let named = Source::named(platform, engine, path, self.own.cluster, options.stop_before).await?;
+            let named = Source::named(platform, engine, &path, self.own.cluster, options.stop_before).await?;
             if named.incarnation != self.incarnation_before() {
                 return Ok(named);
             }
@@ -359,6 +370,9 @@ impl StoppedNode {
                     None
                 });
             let Some(found) = found else { continue };
+            if let Some(why) = &found.damaged_rows {
+                tracing::warn!(why, "any sound source is preferred to this replica, even an older one");
+            }
             let is_better = best.as_ref().is_none_or(|best| found.is_as_good_as(best));
             if let Some(worse) = if is_better { best.replace(found) } else { Some(found) } {
                 worse.close(platform).await;
@@ -369,8 +383,22 @@ impl StoppedNode {
         })
     }
 
+    /// An interrupted recovery from the log of a replica of this node may have set that replica aside already.
+    fn where_it_is_now(&self, source: &Path) -> PathBuf {
+        let is_moved = |data_dir: &DataDir| {
+            data_dir.disk.path() == source && data_dir.identity.as_ref().is_some_and(|own| own.raft_id == 0)
+        };
+        match &self.unfinished {
+            Some(unfinished) if unfinished.from.as_deref() == Some(source) && self.data_dirs.iter().any(is_moved) => {
+                source.join(format!("{SET_ASIDE}{}", unfinished.after))
+            }
+            _ => source.to_owned(),
+        }
+    }
+
+    /// Whether the source is recovered where it is.
     fn holds(&self, source: &Source) -> bool {
-        self.data_dirs.iter().any(|data_dir| data_dir.disk.path() == source.path)
+        !source.is_log_alone && self.data_dirs.iter().any(|data_dir| data_dir.disk.path() == source.path)
     }
 
     /// Whether what the directory holds is what an interrupted recovery was copying there. A replica has a vote state,

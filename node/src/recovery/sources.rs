@@ -28,6 +28,10 @@ pub(super) struct Source {
     pub bytes: u64,
     /// A description of the damage at which the source ends although it has later entries.
     pub damage: Option<String>,
+    /// The error of rows that cannot be read, and would stay so after a recovery.
+    pub damaged_rows: Option<String>,
+    /// Its state is damaged, and is made again from its whole log.
+    pub is_log_alone: bool,
     pub kind: SourceKind,
 }
 
@@ -51,10 +55,22 @@ impl Source {
             return Ok(None);
         }
         let state = engine.open(platform, data_dir).await.map_err(|why| failed(&why))?;
-        let read = match state.damage {
+        let mut read = match state.damage {
             Some(why) => Err(failed(&why)),
             None => StoppedReplica::read(disk, &state.store, stop_before).await.map_err(|fault| failed(&fault)),
         };
+        let replica = read.as_ref().ok().and_then(Option::as_ref);
+        let mut damaged_rows = replica.and_then(|replica| replica.check_rows().err()).map(|fault| failed(&fault).text);
+        let mut is_log_alone = false;
+        if (read.is_err() || damaged_rows.is_some())
+            && let Some(log) = StoppedReplica::read_log_alone(disk, stop_before).await
+            && (read.is_err() || log.damage.is_none())
+        {
+            close(platform, &state.store).await;
+            read = Ok(Some(log));
+            damaged_rows = None;
+            is_log_alone = true;
+        }
         let read = read.and_then(|found| match (&found, stop_before) {
             (Some(replica), _) => check_can_stop("replica", &path, &replica.selection).map(|()| found),
             (None, Some(index)) => Err(failed(&format!("it holds no cluster before entry {index}"))),
@@ -71,7 +87,8 @@ impl Source {
         let incarnation = replica.cluster.incarnation;
         let bytes = replica.store.size_bytes();
         let damage = replica.damage.clone().filter(|_| !selection.reaches_the_stop());
-        Ok(Some(Source { path, selection, incarnation, bytes, damage, kind: SourceKind::Replica(Box::new(replica)) }))
+        let kind = SourceKind::Replica(Box::new(replica));
+        Ok(Some(Source { path, selection, incarnation, bytes, damage, damaged_rows, is_log_alone, kind }))
     }
 
     /// The backup or replica that an operator has named. All of a backup is checked.
@@ -88,6 +105,9 @@ impl Source {
             disk.try_lock().map_err(|_| refused("is in use by another bixi process"))?;
             let source = Source::replica_in(platform, engine, &DataDir::new(disk, None), stop_before).await?;
             let source = source.ok_or_else(|| refused("holds neither a backup nor a replica of the metadata"))?;
+            if let Some(why) = &source.damaged_rows {
+                return Err(refused(&format!("cannot be copied: {why}")));
+            }
             let is_foreign =
                 matches!(&source.kind, SourceKind::Replica(replica) if replica.cluster.cluster != cluster.0);
             return if is_foreign { Err(refused("holds a replica of another cluster")) } else { Ok(source) };
@@ -105,6 +125,8 @@ impl Source {
             incarnation: backup.label.incarnation,
             bytes: contents.snapshot_bytes + contents.entries_bytes,
             damage: contents.damage.filter(|_| !selection.reaches_the_stop()).map(|damage| damage.to_string()),
+            damaged_rows: None,
+            is_log_alone: false,
             kind: SourceKind::Backup(backup),
         })
     }
@@ -136,10 +158,15 @@ impl Source {
     }
 
     /// Whether it gives at least as much as `other`. The whole logs are compared, since only the furthest one is sure to
-    /// hold the committed entries.
+    /// hold the committed entries. Damaged rows are the last resort, since no replica can be filled from them.
     pub(super) fn is_as_good_as(&self, other: &Source) -> bool {
+        if self.damaged_rows.is_some() != other.damaged_rows.is_some() {
+            return other.damaged_rows.is_some();
+        }
+        if self.selection.kept.position == other.selection.kept.position {
+            return self.damage.is_none() || other.damage.is_some();
+        }
         self.selection.end.position >= other.selection.end.position
-            || self.selection.kept.position == other.selection.kept.position
     }
 
     /// Whether a replica whose log ends at `end` may have wanted entries that this source lacks.

@@ -6,12 +6,14 @@ use std::time::Duration;
 use chunkserver::service::ChunkService;
 use client::meta::MetaClient;
 use futures_util::future::{join, join_all};
+use metaserver::consensus::failed_entry::REMEDY_FOR_DAMAGE;
 use metaserver::consensus::replica::Replica;
 use platform::Platform;
 use platform::disk::Disk;
 use platform::reactor::Reactor;
 use platform::tasks::TaskHandle;
 use proto::ask;
+use proto::query::health::StoppedReplica;
 use proto::rows::ClusterRow;
 use rpc::call::Handler;
 use rpc::peers::split_address;
@@ -21,7 +23,7 @@ use types::redundancy::Redundancy;
 use super::local_node::{InternalPort, LocalNode, NodeConfig};
 use crate::directories::bootstrap;
 use crate::directories::known_nodes::KnownNodes;
-use crate::directories::naming::{NodeFile, local};
+use crate::directories::naming::NodeFile;
 use crate::gateways::{self, reactors};
 use crate::membership::discovery::{GroupDiscovery, ask_group};
 use crate::membership::disks::{Directories, DirectoryContext, chunk_handler};
@@ -30,7 +32,7 @@ use crate::membership::heartbeat::Heartbeat;
 use crate::membership::hosts::MountIssuer;
 use crate::membership::incarnation::{self, OldReplicaRemoval};
 use crate::membership::reconcile::ReplicaMembership;
-use crate::membership::replicas::Replicas;
+use crate::membership::replicas::{Replicas, UnstartedReplica};
 use crate::membership::root_keys::RootKeys;
 use crate::membership::rotation_state::RotationState;
 use crate::membership::service::NodeService;
@@ -93,17 +95,22 @@ impl Storage {
         let machines: BTreeSet<String> = machines.map(str::to_owned).chain(config.contacts.iter().cloned()).collect();
         // All recover concurrently; slow ones go on in the background.
         let opened = join_all(data_dirs.iter().map(|data_dir| stores.start(data_dir)));
-        let (servers, opened) = join(start_replicas(platform, config, node, &contacts, &machines), opened).await;
-        let servers = servers?;
+        let (started, opened) = join(start_replicas(platform, config, node, &contacts, &machines), opened).await;
+        let other_nodes = KnownNodes::read(data_dirs).await.others(&naming.node);
+        let knows_others = !machines.is_empty() || !other_nodes.is_empty();
+        if !naming.is_cluster_node() || !knows_others {
+            started.check_has_metadata(naming.is_cluster_node())?;
+        }
+        let StartedReplicas { running: servers, unstarted } = started;
+        let has_replicas = !servers.is_empty() || !unstarted.is_empty();
         let registered_disks = describe_disks(node, opened)?;
 
         let mut addresses: Vec<String> =
             servers.iter().map(|one| one.server().replica().address().to_owned()).collect();
         addresses.extend(contacts.values().filter(|address| !addresses.contains(address)).cloned().collect::<Vec<_>>());
         addresses.extend(config.contacts.iter().cloned());
-        let other_nodes = KnownNodes::read(data_dirs).await.others(&naming.node);
-        let knows_others = !machines.is_empty() || !other_nodes.is_empty() || peers.incarnation().own() > 0;
-        let may_expect_leader = naming.is_cluster_node() && (knows_others || !servers.is_empty());
+        let was_recovered = peers.incarnation().own() > 0;
+        let may_expect_leader = naming.is_cluster_node() && (knows_others || was_recovered || !servers.is_empty());
         if addresses.is_empty() {
             // No replica is known: a recovery set this node's replicas aside before it had learned of any other.
             // Discovery finds the new ones.
@@ -160,12 +167,13 @@ impl Storage {
         };
         if let Some((file, port)) = node.file.clone().zip(port) {
             let service = storage.serve_other_nodes(config, node, file, port, others).await?;
-            if !storage.replicas.servers().is_empty() {
+            if has_replicas {
                 incarnation::ask_all(peers, &other_nodes).await;
             }
             service.has_asked_nodes.set(true);
             storage.node_service = Some(service);
         }
+        unstarted.into_iter().for_each(|replica| storage.replicas.keep_trying(replica));
         Ok(storage)
     }
 
@@ -223,9 +231,16 @@ impl Storage {
         let nodes: BTreeSet<&str> = addresses.iter().map(|address| split_address(address).0).collect();
         format!(
             "waiting for the metadata: start more than half of the nodes that hold it (last known at {}), or the one that \
-             has just recovered it. If all nodes were given new addresses, name another one with --contact",
-            Vec::from_iter(nodes).join(", ")
+             has just recovered it. If all nodes were given new addresses, name another one with --contact{}",
+            Vec::from_iter(nodes).join(", "),
+            describe_stopped(&self.replicas)
         )
+    }
+
+    /// Adds what may be the reason why no leader answers.
+    fn with_hints(&self, error: NodeError, node: Option<&NodeFile>) -> NodeError {
+        let error = with_contact_hint(error, node);
+        NodeError { text: error.text + &describe_stopped(&self.replicas), exit: error.exit }
     }
 
     /// Initializes a new cluster, registers the disks and starts the heartbeat.
@@ -241,10 +256,10 @@ impl Storage {
             let policy = config.redundancy.unwrap_or_else(|| bootstrap::default_redundancy(node.data_dirs.len()));
             meta.bare_command(bootstrap::init_command(node.cluster.0, policy)).await.map_err(|error| {
                 let text = format!("{error}; are more than half of the metaserver's directories there and sound?");
-                with_contact_hint(NodeError::new(text), file)
+                self.with_hints(NodeError::new(text), file)
             })?;
         }
-        let (cluster, policy) = gateways::cluster(meta).await.map_err(|error| with_contact_hint(error, file))?;
+        let (cluster, policy) = gateways::cluster(meta).await.map_err(|error| self.with_hints(error, file))?;
         self.discovery.iter().for_each(TaskHandle::abort);
         if config.redundancy.is_some_and(|wanted| wanted != policy) {
             return Err(NodeError::conflict(format!(
@@ -256,6 +271,10 @@ impl Storage {
         }
         registered_disks.register(meta).await.map_err(|error| NodeError::new(error.to_string()))?;
         directories.heartbeat().await.map_err(|error| NodeError::new(error.to_string()))?;
+        if node.is_new {
+            // Without the cluster's first commands in a flushed state, damage at the start of the log would leave nothing to recover.
+            self.settle_replicas().await;
+        }
         let is_refused = registered_disks.is_refused();
         directories.spawn_replica_check();
         meta.platform().spawn_worker(Heartbeat::with_disks(
@@ -334,12 +353,13 @@ impl Storage {
 
     /// Checkpoints stores and replicas, so that the next start has little to replay.
     pub async fn settle(&self) {
-        let replicas = async {
-            for server in self.replicas.servers() {
-                server.replica().settle().await;
-            }
-        };
-        join(self.service.checkpoint(self.meta.platform()), replicas).await;
+        join(self.service.checkpoint(self.meta.platform()), self.settle_replicas()).await;
+    }
+
+    async fn settle_replicas(&self) {
+        for server in self.replicas.servers() {
+            server.replica().settle().await;
+        }
     }
 }
 
@@ -370,6 +390,50 @@ fn describe_disks(node: &LocalNode, stores: Vec<Result<StoreId, NodeError>>) -> 
     Ok(registered_disks)
 }
 
+/// Sentences about the replicas here that do not serve, to follow another one.
+fn describe_stopped(replicas: &Replicas) -> String {
+    let stopped = replicas.stopped();
+    let describe = |one: &StoppedReplica| {
+        let what = if one.is_damaged { "is damaged" } else { "does not run" };
+        format!(". The replica of the metadata in {} {what}: {}", one.dir, one.why)
+    };
+    let remedy = stopped.iter().any(|one| one.is_damaged).then(|| format!(". {REMEDY_FOR_DAMAGE}"));
+    stopped.iter().map(describe).chain(remedy).collect()
+}
+
+struct StartedReplicas {
+    running: Vec<SupervisedReplica>,
+    unstarted: Vec<UnstartedReplica>,
+}
+
+impl StartedReplicas {
+    fn voters(&self) -> Vec<Replica> {
+        let replicas = self.running.iter().map(|one| one.server().replica().clone());
+        replicas.filter(|replica| replica.voters().contains(&replica.raft_id())).collect()
+    }
+
+    /// For a process that knows no other node: fails if it has no metadata to go to.
+    fn check_has_metadata(&self, is_cluster_node: bool) -> Result<(), NodeError> {
+        if !self.voters().is_empty() {
+            return Ok(());
+        }
+        if let Some(unstarted) = self.unstarted.last() {
+            return Err(NodeError::new(&unstarted.failure.text));
+        }
+        let damaged = self.running.iter().find_map(|one| Some((one.dir(), one.server().replica().awaited_refill()?)));
+        match damaged {
+            _ if is_cluster_node => Ok(()),
+            Some((dir, why)) => Err(NodeError::new(format!(
+                "the replica of the metadata in {} is damaged: {why}. Give the server all its directories. {REMEDY_FOR_DAMAGE}",
+                dir.display()
+            ))),
+            None => Err(NodeError::new(
+                "none of these directories holds a metaserver replica; add the cluster's other directories",
+            )),
+        }
+    }
+}
+
 /// Starts the replica of every directory that has one. `known` are the group's members as last seen, `machines` the
 /// nodes to ask if all of those have moved.
 async fn start_replicas(
@@ -378,15 +442,12 @@ async fn start_replicas(
     node: &LocalNode,
     known: &BTreeMap<u64, String>,
     machines: &BTreeSet<String>,
-) -> Result<Vec<SupervisedReplica>, NodeError> {
+) -> StartedReplicas {
     let LocalNode { peers, data_dirs, names, founders, naming, keyring, .. } = node;
-    let mut servers = Vec::new();
-    let mut broken = None;
     // In a standalone server all replicas are local, both founders and their replacements.
     let present =
         data_dirs.iter().filter_map(|data_dir| data_dir.identity.as_ref().map(|own| own.raft_id)).filter(|id| *id != 0);
     let mut contacts: BTreeMap<u64, String> = present.map(|id| (id, naming.replica(id))).collect();
-    let is_empty = contacts.is_empty();
     // Founders whose directories are not here any more: those that join take their places.
     let is_gone = |id: &u64| !contacts.contains_key(id) && !naming.is_cluster_node();
     let mut gone: Vec<u64> = founders.keys().copied().filter(is_gone).collect();
@@ -400,58 +461,40 @@ async fn start_replicas(
             machines: machines.iter().cloned().collect(),
             replaces: if founder { 0 } else { gone.pop().unwrap_or(0) },
         };
+        let spec = ReplicaSpec {
+            platform: platform.clone(),
+            peers: peers.clone(),
+            data_dir: data_dir.clone(),
+            name: naming.replica_name(&format!("meta-{name}")),
+            address: naming.replica(raft_id),
+            group,
+            keyring: keyring.clone(),
+            settings: config.replicas.clone(),
+        };
         Some(async move {
-            let name = naming.replica_name(&format!("meta-{name}"));
-            let address = naming.replica(raft_id);
-            let platform = platform.clone();
-            let peers = peers.clone();
-            let data_dir = data_dir.clone();
-            let keyring = keyring.clone();
-            SupervisedReplica::start(ReplicaSpec {
-                platform,
-                peers,
-                data_dir,
-                name,
-                address,
-                group,
-                keyring,
-                settings: config.replicas.clone(),
-            })
-            .await
+            SupervisedReplica::try_start(spec.clone()).await.map_err(|failure| UnstartedReplica { spec, failure })
         })
     });
     let starting: Vec<_> = starting.collect();
-    for started in join_all(starting).await {
-        match started {
+    let mut started = StartedReplicas { running: Vec::new(), unstarted: Vec::new() };
+    for outcome in join_all(starting).await {
+        match outcome {
             Ok(replica) => {
-                let server = replica.server();
-                peers.register_local(server.replica().address(), replica.handler());
-                // The replica is also registered under its address from before the process became a cluster node, which
-                // local replicas may still use.
-                peers.register_local(&local(server.replica().raft_id()), replica.handler());
-                servers.push(replica);
+                Replicas::register_local(peers, &replica);
+                started.running.push(replica);
             }
-            Err(error) => {
+            Err(unstarted) => {
+                let error = &unstarted.failure.text;
                 tracing::error!(%error, "this replica does not run; the others go on if they are more than half");
-                broken = Some(error);
+                started.unstarted.push(unstarted);
             }
         }
     }
-    let mut voters: Vec<Replica> = servers.iter().map(|one| one.server().replica().clone()).collect();
-    voters.retain(|replica| replica.voters().contains(&replica.raft_id()));
-    match (voters.first(), broken) {
-        (Some(_), _) => {
-            platform.tasks().spawn(elect_early(platform.clone(), voters, !naming.is_cluster_node()));
-        }
-        (None, Some(error)) => return Err(error),
-        (None, None) if naming.is_cluster_node() && (is_empty || !servers.is_empty()) => {}
-        (None, None) => {
-            return Err(NodeError::new(
-                "none of these directories holds a metaserver replica; add the cluster's other directories",
-            ));
-        }
+    let voters = started.voters();
+    if !voters.is_empty() {
+        platform.tasks().spawn(elect_early(platform.clone(), voters, !naming.is_cluster_node()));
     }
-    Ok(servers)
+    started
 }
 
 /// Starts an election without waiting for its timeout, as soon as the replicas have compared their logs.

@@ -113,7 +113,7 @@ pub struct RecoverArgs {
     /// A node that is lost or cannot be reached; may be repeated
     #[arg(long, value_name = "NODE", value_delimiter = ',')]
     pub absent: Vec<String>,
-    /// Use a backup whose entries are damaged, and lose what follows the damage
+    /// Use a source that is damaged, and lose what follows the damage
     #[arg(long)]
     pub up_to_damage: bool,
     /// Leave out the log entry of this index, which no replica can apply, and lose all that follow it

@@ -115,6 +115,9 @@ fn describe(plan: &RecoveryPlan, stop_before: Option<u64>) -> String {
     ];
     lines.extend(stop_before.map(|index| describe_stop(plan, index)));
     lines.extend(plan.damage.iter().map(|damage| format!("- It ends there because {damage}.")));
+    lines.extend(
+        plan.damaged_rows.iter().map(|why| format!("- Requests that need its damaged rows keep failing: {why}.")),
+    );
     if plan.undoes_recovery {
         lines.push("- The source is older than the last recovery: all that was written since that is lost.".to_owned());
     }
