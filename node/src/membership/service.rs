@@ -243,6 +243,10 @@ impl NodeService {
                             None => Reply::failed(class::ELSEWHERE, code::BUSY, "this node is starting"),
                         };
                     }
+                    Request::StoppedReplicas(_) => {
+                        let replicas = this.replicas.stopped();
+                        return Reply::of(Answer::StoppedReplicas(proto::query::health::StoppedReplicas { replicas }));
+                    }
                     Request::Raft(_) if !this.has_asked_nodes.get() => {
                         return Reply::failed(class::RETRY, code::BUSY, "this node is starting");
                     }
@@ -353,7 +357,8 @@ impl NodeService {
         let data_dirs = self.directories.data_dirs();
         let held = IdentityFiles::of(&self.platform, &data_dirs, true).await.trust().0;
         let is_old = held.is_none_or(|held| is_old(&self.platform, &held));
-        let authority = self.authority().await?;
+        // A damaged one is fetched from another node, as a missing one is.
+        let authority = self.authority().await.inspect_err(|error| tracing::warn!(%error)).unwrap_or(None);
         if let Some((authority, trusted)) = &authority
             && is_old
         {
