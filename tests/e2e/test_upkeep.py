@@ -42,7 +42,11 @@ def test_a_delete_of_compressed_data_takes_no_room_and_its_dead_bytes_are_freed(
             with site.attached("logs") as client:
                 for place in deleted:
                     client.trim(place * MIB, MIB)
+                # The owner compacts once the volume has been idle for 12 s. Its open chunk is counted when it is sealed.
+                time.sleep(20)
+            time.sleep(3)
             wait_for_space(site, "the owner has freed dead bytes", lambda parts: raw_bytes(parts) < before * 0.8)
+            stays("the pool is no fuller than before", lambda: raw_bytes(space(site)) < before * 0.8, 5)
             with site.attached("logs") as client:
                 assert all(client.read(place * MIB, MIB) == log_lines(place) for place in kept)
             return
