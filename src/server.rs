@@ -235,7 +235,8 @@ async fn start_gateways(
     let admin_tls = certificate.admin.clone();
     let admin_scheme = if admin_tls.is_some() { "https" } else { "http" };
     certificate.spawn_reload(platform);
-    let monitor = Monitor::start(meta, storage.working_disks());
+    let replicas = storage.replicas.clone();
+    let monitor = Monitor::start(meta, storage.working_disks(), move || replicas.stopped());
     let running = RunningGateways {
         gateway: gateway.clone(),
         registries: registries.clone(),

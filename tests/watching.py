@@ -13,7 +13,7 @@ from harness import wait_for
 from machines import Machine
 
 # What only a cluster with unreadable data, or without a place for new data, may say.
-DISASTERS = ("DATA LOST", "FULL", "safe.unreadable", "data_unreadable", "read_only", "no_room_to_rebuild", "chunks lost")
+DISASTERS = ("DATA LOST", "FULL", "safe.unreadable", "data_unreadable", "data_damaged", "read_only", "no_room_to_rebuild", "chunks lost")
 # What a cluster whose parts all work may not say either.
 DAMAGE = (*DISASTERS, "degraded", "machine_down", "disk_dead", "replica_lagging", "no_quorum", "disk silent", "chunks degraded")
 

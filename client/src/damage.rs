@@ -57,7 +57,8 @@ pub async fn survey(context: &VolumeContext, reading: Reading) -> Result<DamageS
     }
     if volume::level_of(meta).await? >= level::BOUNDED_DAMAGE {
         for entry in &entries {
-            let is_needed = users.chunks_of_blobs.contains(&entry.chunk) || of_volumes.needed_chunks.contains(&entry.chunk);
+            let is_needed =
+                users.chunks_of_blobs.contains(&entry.chunk) || of_volumes.needed_chunks.contains(&entry.chunk);
             record(meta, entry, &losses[&entry.chunk], is_needed).await.map_err(unavailable)?;
         }
     }

@@ -21,6 +21,15 @@ groups:
           summary: Some data cannot be read.
           runbook: docs/runbooks/data-unreadable.md
 
+      - alert: BixiDataDamaged
+        expr: max without (instance, level) (bixi_finding{code="data_damaged"}) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: Some data is damaged.
+          runbook: docs/runbooks/data-damaged.md
+
       - alert: BixiReadOnly
         expr: max without (instance, level) (bixi_finding{code="read_only"}) > 0
         for: 1m
@@ -119,6 +128,15 @@ groups:
         annotations:
           summary: Too many disks or machines are slow to be avoided.
           runbook: docs/runbooks/class-slow.md
+
+      - alert: BixiReplicaDamaged
+        expr: max without (instance, level) (bixi_finding{code="replica_damaged"}) > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: A copy of the metadata is damaged or has stopped.
+          runbook: docs/runbooks/replica-damaged.md
 
       - alert: BixiReplicaLagging
         expr: max without (instance, level) (bixi_finding{code="replica_lagging"}) > 0
@@ -272,6 +290,15 @@ groups:
         annotations:
           summary: A target for events is down.
           runbook: docs/runbooks/event-target-down.md
+
+      - alert: BixiCheckOverdue
+        expr: max without (instance, level) (bixi_finding{code="check_overdue"}) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: A periodic check is overdue.
+          runbook: docs/runbooks/check-overdue.md
 
       - alert: BixiWorkerFailing
         expr: max without (instance, level) (bixi_finding{code="worker_failing"}) > 0

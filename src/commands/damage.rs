@@ -33,7 +33,9 @@ pub async fn run(platform: Platform, args: ReadArgs) -> Result<(), Failure> {
         }
     }
     match report.unexamined {
-        _ if !report.damaged.is_empty() => Err(Failure::failed("some data is damaged: restore it, delete it, or use `bixi volume accept-loss`")),
+        _ if !report.damaged.is_empty() => {
+            Err(Failure::failed("some data is damaged: restore it, delete it, or use `bixi volume accept-loss`"))
+        }
         Some(why) => Err(Failure::unavailable(format!("not everything could be examined: {why}"))),
         None => Ok(()),
     }
@@ -46,13 +48,18 @@ pub async fn accept_loss(platform: &Platform, name: &str, yes: bool, change: &Ch
         return end_dry_run(change.output, &format!("would be given up: the damaged blocks of volume {name}"));
     }
     if !yes {
-        let text = format!("the damaged blocks of {name} would read as zeros or as older bytes; say --yes if that is meant");
+        let text =
+            format!("the damaged blocks of {name} would read as zeros or as older bytes; say --yes if that is meant");
         return Err(Failure::usage(text));
     }
     let accepted = admin.call(&AcceptLoss { name: name.to_owned() }).await?;
     let text = match accepted.ranges.iter().map(|range| range.length).sum() {
         0 => format!("volume {name} has no damaged blocks"),
-        bytes => format!("volume {name} can be read again; {} were given up: {}", format_size(bytes), ranges(&accepted.ranges)),
+        bytes => format!(
+            "volume {name} can be read again; {} were given up: {}",
+            format_size(bytes),
+            ranges(&accepted.ranges)
+        ),
     };
     print_result(change.output, &accepted.json, &text)
 }
@@ -66,7 +73,8 @@ fn as_text(report: &DamageReport) -> String {
         let place = if one.in_trash { " (in the trash)" } else { "" };
         vec![kind(one.kind).to_owned(), format!("{}{version}{place}", one.name), ranges(&one.ranges), copies(one)]
     };
-    let mut out = table(&["kind", "name", "unreadable bytes", "also in"], &Vec::from_iter(report.damaged.iter().map(row)));
+    let mut out =
+        table(&["kind", "name", "unreadable bytes", "also in"], &Vec::from_iter(report.damaged.iter().map(row)));
     if report.unlisted_count > 0 {
         out += &format!("and {} more\n", report.unlisted_count);
     }
@@ -89,7 +97,8 @@ fn kind(kind: DamagedKind) -> &'static str {
 /// The first and the last byte of each, as in an HTTP range.
 fn ranges(ranges: &[ByteRange]) -> String {
     let shown = ranges.iter().take(SHOWN_RANGES_MAX);
-    let shown = Vec::from_iter(shown.map(|one| format!("{}-{}", one.offset, one.offset + one.length.saturating_sub(1))));
+    let shown =
+        Vec::from_iter(shown.map(|one| format!("{}-{}", one.offset, one.offset + one.length.saturating_sub(1))));
     match ranges.len() - shown.len() {
         _ if shown.is_empty() => "-".to_owned(),
         0 => shown.join(", "),
@@ -107,7 +116,10 @@ fn copies(one: &DamagedData) -> String {
 fn next_steps(report: &DamageReport) -> Vec<Sentence> {
     let has = |kinds: &[DamagedKind]| report.damaged.iter().any(|one| kinds.contains(&one.kind));
     let steps = [
-        (has(&[DamagedKind::Object, DamagedKind::OldVersion, DamagedKind::Upload, DamagedKind::File]), "cli.damage_objects"),
+        (
+            has(&[DamagedKind::Object, DamagedKind::OldVersion, DamagedKind::Upload, DamagedKind::File]),
+            "cli.damage_objects",
+        ),
         (has(&[DamagedKind::Volume]), "cli.damage_volumes"),
         (has(&[DamagedKind::BucketSnapshots, DamagedKind::VolumeSnapshot]), "cli.damage_snapshots"),
         (report.damaged.iter().any(|one| one.in_trash), "cli.damage_trash"),

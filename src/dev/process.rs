@@ -150,7 +150,7 @@ async fn serve_gateways(
     gateways::event_delivery::spawn(&gateway, Default::default());
     let ready = gateway.is_ready.clone();
     ready.set(false);
-    let monitor = Monitor::start(meta, directories);
+    let monitor = Monitor::start(meta, directories, Vec::new);
     let parts = AdminParts {
         s3: config.listen.clone(),
         drill_port: DrillPort::spawn(&site, &stack.chunks, &gateway),

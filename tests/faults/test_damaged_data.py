@@ -112,7 +112,7 @@ def wait_for_finding(server: Server) -> None:
     wait_for("the finding", lambda: "bixi damage" in run(server, "status"), 120, 0.5)
     text = run(server, "status")
     assert text.startswith("DATA LOST OR DAMAGED") and "Bring back" not in text and "100%" not in text, text
-    assert server.metrics()['bixi_cluster_chunks{state="lost"}'] == 0
+    assert server.status()["chunks"]["lost"] == 0
     assert server.command("fsck").returncode == 1
 
 
@@ -196,15 +196,12 @@ def test_reclaim_frees_a_chunk_whose_damage_is_dead(tmp_path):
         flip(*place_of(server.dirs[0], BODIES[HIT]))
         server.start()
         assert unreadable_keys(server) == [HIT]
+        wait_for_finding(server)
         kept = {key: body for number, (key, body) in enumerate(BODIES.items()) if number % 2 == 0}
         for key in BODIES.keys() - kept.keys():
             server.client().delete_object(Bucket="bucket", Key=key)
-
-        def is_freed() -> bool:
-            server.command("reclaim")
-            return server.status()["disks"][0]["shard_bytes"] < sum(map(len, kept.values())) * 1.1
-
-        wait_for("the room is back", is_freed, 180, 1)
+        run(server, "reclaim")
+        assert server.status()["disks"][0]["shard_bytes"] < sum(map(len, kept.values())) * 1.1
         assert unreadable_keys(server, kept) == []
         wait_for_end(server)
 

@@ -103,6 +103,7 @@ def keys_and_buckets(call: Recorder, s3):
     call("POST /v1/trees/credentials", {"host": "host"})
     call("POST /v1/trees/check", {"bucket": "tree", "id": 1})
     call("POST /v1/usage/check", {"id": 1})
+    call("POST /v1/damage", {"id": 1})
     if call("POST /v1/trees/quota", {"bucket": "tree", "bytes": MIB}):
         s3.put_object(Bucket="tree", Key="file", Body=b"content")
     call("POST /v1/trees/snapshot", {"bucket": "tree", "name": "one"})
@@ -255,6 +256,7 @@ def volumes(call: Recorder):
     call("POST /v1/volumes/clone", {"from": "disk", "snapshot": "one", "name": "clone", "size": 0, "redundancy": ""})
     call("GET /v1/volumes")
     call("POST /v1/volumes/status", disk)
+    call("POST /v1/volumes/accept-loss", disk)
     call("POST /v1/volumes/flatten", {"name": "clone", "stop": True})
     call("POST /v1/volumes/resize", {"name": "clone", "size": 32 * MIB, "discard": False})
     call("POST /v1/volumes/rename", {"name": "clone", "to": "renamed"})

@@ -84,14 +84,16 @@ impl Status {
         let Some(chunks) = &self.chunks else {
             return format!("{NOT_CHECKED}: the server gives no count of chunks");
         };
-        let ChunkCounts { healthy, co_located, degraded, lost, damaged, unknown, survives_losses, counting, .. } = *chunks;
+        let ChunkCounts { healthy, co_located, degraded, lost, damaged, unknown, survives_losses, counting, .. } =
+            *chunks;
         let sum = healthy + co_located + degraded + lost + damaged + unknown;
         let MetadataStatus { voters, answering, .. } = self.meta;
         match (self.ready, sum, lost, degraded) {
             (false, ..) => "not ready: requests are refused for now".to_owned(),
             (_, _, 1.., _) => format!("DATA LOST: {lost} of {sum} chunks cannot be read"),
             _ if damaged + chunks.doubtful_volumes > 0 => {
-                "DATA LOST OR DAMAGED: some bytes may be in no sound copy; `bixi damage` lists what needs them".to_owned()
+                "DATA LOST OR DAMAGED: some bytes may be in no sound copy; `bixi damage` lists what needs them"
+                    .to_owned()
             }
             _ if counting && self.disks.iter().any(|disk| disk.starting) => {
                 format!("{NOT_CHECKED}: disks are still starting; `bixi disk list` shows them")

@@ -12,6 +12,7 @@ mod compact;
 mod compress;
 mod content;
 mod holes;
+mod losses;
 mod pieces;
 mod rebuild;
 mod sources;
@@ -251,7 +252,14 @@ impl Executor {
     }
 }
 
-async fn execute_move(meta: &MetaClient, pieces: &Pieces, parity: &Parity, row: &ChunkRow, pending: &MoveRow, on_loss: OnLoss) -> JobOutcome {
+async fn execute_move(
+    meta: &MetaClient,
+    pieces: &Pieces,
+    parity: &Parity,
+    row: &ChunkRow,
+    pending: &MoveRow,
+    on_loss: OnLoss,
+) -> JobOutcome {
     let chunk = pieces.chunk;
     let aborted = FinishMove { chunk: chunk.0, id: pending.id, ..FinishMove::default() };
     if pending.compresses {
@@ -268,7 +276,7 @@ async fn execute_move(meta: &MetaClient, pieces: &Pieces, parity: &Parity, row: 
     let allowed_holes = (on_loss != OnLoss::Fail).then_some(&holes);
     let record = async |built: Result<(), String>| {
         built?;
-        holes.record(meta, pieces, parity, row, on_loss).await
+        losses::record(&holes, meta, pieces, parity, row, on_loss).await
     };
     let built = if pending.target_redundancy.is_some() {
         let built = record(transcode::transcode(pieces, parity, row, pending, allowed_holes).await).await;

@@ -96,7 +96,8 @@ impl Targets<'_> {
             let mut start = offset;
             for part in parts {
                 let end = start + part.len() as u64;
-                let slice = |range: &Range<u64>| part.slice((range.start - start) as usize..(range.end - start) as usize);
+                let slice =
+                    |range: &Range<u64>| part.slice((range.start - start) as usize..(range.end - start) as usize);
                 let mut ranges = holes.gaps(start..end);
                 written.sums.extend(ranges.iter().map(|range| crc64(&slice(range))));
                 written.ranges.extend(ranges.iter().cloned());

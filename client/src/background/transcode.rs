@@ -49,7 +49,9 @@ pub(super) async fn transcode(
         Ok(shards)
     };
     let targets = Targets { pieces, shards: &pending.shards, epoch: row.epoch };
-    targets.build(pending.sealed_len, layout.piece_len(), produce, |_| holes.map(Holes::stored).unwrap_or_default()).await?;
+    targets
+        .build(pending.sealed_len, layout.piece_len(), produce, |_| holes.map(Holes::stored).unwrap_or_default())
+        .await?;
     pieces.platform().cover("chunk is transcoded");
     Ok(())
 }

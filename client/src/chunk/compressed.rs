@@ -56,7 +56,11 @@ async fn walk_frames(source: &impl ReadStored, row: &ChunkRow, frames: Frames) -
 }
 
 /// The logical bytes that are lost with these stored ones.
-pub(crate) async fn logical_of(source: &impl ReadStored, row: &ChunkRow, stored: &RangeSet) -> Result<RangeSet, String> {
+pub(crate) async fn logical_of(
+    source: &impl ReadStored,
+    row: &ChunkRow,
+    stored: &RangeSet,
+) -> Result<RangeSet, String> {
     match row.frames {
         Some(frames) => Ok(read_table(source, row, frames).await?.lost_frames(stored)),
         None => Ok(stored.clone()),

@@ -17,7 +17,12 @@ use super::shards::Shards;
 const READ_LEN: u64 = 1 << 20;
 
 /// The first part of `asked` that a refusal shows the shard to lack. `None` if the refusal shows no damage.
-pub(crate) fn shown_damage(row: &ChunkRow, shard: &ShardRow, asked: Range<u64>, error: &CallError) -> Option<Range<u64>> {
+pub(crate) fn shown_damage(
+    row: &ChunkRow,
+    shard: &ShardRow,
+    asked: Range<u64>,
+    error: &CallError,
+) -> Option<Range<u64>> {
     let CallError::Refused(failure) = error else { return None };
     let policy = row.redundancy.policy()?;
     // An end that few shards have may never have been acknowledged. The leader then shortens the chunk.
@@ -35,15 +40,22 @@ pub(crate) fn shown_damage(row: &ChunkRow, shard: &ShardRow, asked: Range<u64>, 
 /// Reads every shard that bears on the `stored` bytes, and returns those of them that are lost.
 ///
 /// Fails if that depends on a shard which does not answer.
-pub(crate) async fn lost_in(shards: &Shards, chunk: u64, row: &ChunkRow, stored: Range<u64>) -> Result<RangeSet, String> {
+pub(crate) async fn lost_in(
+    shards: &Shards,
+    chunk: u64,
+    row: &ChunkRow,
+    stored: Range<u64>,
+) -> Result<RangeSet, String> {
     let policy = row.redundancy.policy().ok_or("chunk without a policy")?;
     let data = policy.needed();
     let cell = if data == 1 { READ_LEN } else { row.cell_size.max(1) };
     let runs = column_runs(data, cell, stored.start, stored.end);
     let span = runs.iter().map(|run| run.start).min().unwrap_or(0)..runs.iter().map(|run| run.end).max().unwrap_or(0);
     let checks = join_all(row.shards.iter().map(|shard| damage_of(shards, chunk, row, shard, span.clone()))).await;
-    let answers = Vec::from_iter(row.shards.iter().zip(&checks).filter_map(|(shard, check)| Some((shard, check.as_ref().ok()?))));
-    let mut bounds = Vec::from_iter(answers.iter().flat_map(|(_, damage)| damage.iter()).flat_map(|part| [part.start, part.end]));
+    let answers =
+        Vec::from_iter(row.shards.iter().zip(&checks).filter_map(|(shard, check)| Some((shard, check.as_ref().ok()?))));
+    let mut bounds =
+        Vec::from_iter(answers.iter().flat_map(|(_, damage)| damage.iter()).flat_map(|part| [part.start, part.end]));
     bounds.extend([span.start, span.end]);
     bounds.sort_unstable();
     bounds.dedup();

@@ -235,7 +235,15 @@ impl ChunkReader {
         };
         let lost = find.await.map_err(|why| ReadError::TooFewShards(format!("chunk {chunk}: {why}")))?;
         // The shards of an older row may have been deleted meanwhile.
-        if !lost.is_empty() && self.layout(chunk, true).await?.shards.iter().map(|shard| shard.placement).ne(row.shards.iter().map(|shard| shard.placement)) {
+        if !lost.is_empty()
+            && self
+                .layout(chunk, true)
+                .await?
+                .shards
+                .iter()
+                .map(|shard| shard.placement)
+                .ne(row.shards.iter().map(|shard| shard.placement))
+        {
             return self.lost_in(chunk, range).await;
         }
         Ok(lost.within(range).collect())

@@ -47,7 +47,11 @@ pub struct VolumeDamage {
 /// Examines the volumes whose journals have damaged chunks (`owners`), all clones, and the volumes with blocks in doubt. One that
 /// has no owner and whose journal was never replayed is replayed first.
 #[boxed(?Send)]
-pub async fn find_damage(context: &VolumeContext, losses: &Losses, owners: &[u64]) -> Result<VolumeDamage, VolumeError> {
+pub async fn find_damage(
+    context: &VolumeContext,
+    losses: &Losses,
+    owners: &[u64],
+) -> Result<VolumeDamage, VolumeError> {
     let meta = &context.meta;
     let trashed = trash::discarded(meta).await?.into_iter().map(|row| (row.volume, true));
     let mut found = VolumeDamage::default();
@@ -113,7 +117,12 @@ impl VolumeDamage {
     }
 
     /// The stored index says nothing about the records that came after it.
-    async fn add_unindexed(&mut self, context: &VolumeContext, row: &VolumeRow, losses: &Losses) -> Result<(), VolumeError> {
+    async fn add_unindexed(
+        &mut self,
+        context: &VolumeContext,
+        row: &VolumeRow,
+        losses: &Losses,
+    ) -> Result<(), VolumeError> {
         for one in chunks(&context.meta, row.id()).await? {
             if !losses.contains_key(&one.chunk) || one.row.is_dropped() || one.row.order < row.from_order {
                 continue;

@@ -34,7 +34,7 @@ pub(crate) struct StoredRecord {
 }
 
 /// What lies where a record may begin.
-enum Found {
+enum RecordStart {
     Record(StoredRecord),
     Padding,
     /// The end of the chunk, or a last record that the seal has truncated.
@@ -88,19 +88,19 @@ impl<'a> Records<'a> {
         loop {
             let at = self.at;
             match self.look(at).await? {
-                Found::Record(record) => {
+                RecordStart::Record(record) => {
                     self.at = at + record.head.record_len();
                     let may_be_cut = self.sealed.stripe > 1 && self.at + self.sealed.stripe > self.sealed.len;
                     let is_whole = !may_be_cut || self.is_whole(&record).await?;
                     return Ok(is_whole.then_some(record));
                 }
-                Found::Padding => self.at = self.behind_padding(at),
-                Found::End => return Ok(None),
-                Found::Lost => {
+                RecordStart::Padding => self.at = self.behind_padding(at),
+                RecordStart::End => return Ok(None),
+                RecordStart::Lost => {
                     self.at = Box::pin(self.search_head(at + 1)).await?;
                     self.gaps.push(at..self.at);
                 }
-                Found::Foreign(why) => {
+                RecordStart::Foreign(why) => {
                     return Err(VolumeError::Damaged(format!("chunk {} at {at}: {why}", ChunkId(self.chunk))));
                 }
             }
@@ -111,29 +111,32 @@ impl<'a> Records<'a> {
         if self.sealed.stripe > 1 { (at + 1).next_multiple_of(self.sealed.stripe) } else { self.sealed.len }
     }
 
-    async fn look(&mut self, at: u64) -> Result<Found, VolumeError> {
+    async fn look(&mut self, at: u64) -> Result<RecordStart, VolumeError> {
         if at + HEAD_LEN as u64 > self.sealed.len {
-            return Ok(Found::End);
+            return Ok(RecordStart::End);
         }
-        let Some(bytes) = self.data(at, HEAD_LEN as u64).await? else { return Ok(Found::Lost) };
+        let Some(bytes) = self.data(at, HEAD_LEN as u64).await? else { return Ok(RecordStart::Lost) };
         if bytes.iter().all(|byte| *byte == 0) {
-            return Ok(Found::Padding);
+            return Ok(RecordStart::Padding);
         }
         let peeked = match peek_head(&bytes) {
-            Ok(peeked) if at + peeked.record_len() > self.sealed.len => return Ok(Found::End),
+            Ok(peeked) if at + peeked.record_len() > self.sealed.len => return Ok(RecordStart::End),
             Ok(peeked) => peeked,
-            Err(error) => return Ok(Found::Foreign(error.to_string())),
+            Err(error) => return Ok(RecordStart::Foreign(error.to_string())),
         };
         let head_len = (HEAD_LEN + usize::from(peeked.entries) * ENTRY_LEN) as u64;
-        let Some(bytes) = self.data(at, head_len).await? else { return Ok(Found::Lost) };
+        let Some(bytes) = self.data(at, head_len).await? else { return Ok(RecordStart::Lost) };
         Ok(match decode_head(&bytes) {
             Ok((head, _)) if self.volume.is_some_and(|volume| volume != head.volume) => {
-                Found::Foreign(format!("a record of volume {}", head.volume.0))
+                RecordStart::Foreign(format!("a record of volume {}", head.volume.0))
             }
-            Ok((head, entries)) => {
-                Found::Record(StoredRecord { head, entries, earlier: earlier_ranges(&bytes), data_at: at + head_len })
-            }
-            Err(error) => Found::Foreign(error.to_string()),
+            Ok((head, entries)) => RecordStart::Record(StoredRecord {
+                head,
+                entries,
+                earlier: earlier_ranges(&bytes),
+                data_at: at + head_len,
+            }),
+            Err(error) => RecordStart::Foreign(error.to_string()),
         })
     }
 
@@ -167,10 +170,10 @@ impl<'a> Records<'a> {
         let mut at = start;
         while at == start || at < end {
             at = match self.look(at).await? {
-                Found::Record(record) => at + record.head.record_len(),
-                Found::Padding if self.is_zero(at..self.behind_padding(at)).await? => self.behind_padding(at),
-                Found::End | Found::Lost => return Ok(at > start),
-                Found::Padding | Found::Foreign(_) => return Ok(false),
+                RecordStart::Record(record) => at + record.head.record_len(),
+                RecordStart::Padding if self.is_zero(at..self.behind_padding(at)).await? => self.behind_padding(at),
+                RecordStart::End | RecordStart::Lost => return Ok(at > start),
+                RecordStart::Padding | RecordStart::Foreign(_) => return Ok(false),
             };
         }
         Ok(true)

@@ -107,7 +107,8 @@ pub fn index(input: &mut Input) {
 
     let row = |page| PageRow { page, chunk: 9, offset: page as u32, len: 10 };
     let pages: Vec<(PageRow, IndexPage)> = (0..PAGES).map(|number| (row(number), page(input))).collect();
-    let root = |live: Vec<LiveRow>| IndexRoot { pages: pages.iter().map(|(row, _)| *row).collect(), live, doubtful: None };
+    let root =
+        |live: Vec<LiveRow>| IndexRoot { pages: pages.iter().map(|(row, _)| *row).collect(), live, doubtful: None };
     // Finds out which pages are valid and how many bytes they hold, to build an index whose sums are consistent.
     let mut tried = Index::from_root(&root(Vec::new())).expect("pages are named once");
     let good: Vec<bool> = pages.iter().map(|(row, page)| tried.install(row, page).is_ok()).collect();

@@ -43,7 +43,7 @@
 //! | 35 | the blobs of files move to remotes; a tree is changed by paths |
 //! | 36 | groups of volumes, root keys, and the trash and clones of each account have indexes; a volume leaves its group when it changes its account, or when the group ends while it is in the trash |
 //! | 37 | the clones of each bucket, the KMS keys that it has used, and retired KMS keys have indexes; the blobs of huge files are released by pages |
-//! | 38 | a move gives up bytes that no shard has; a volume's records repeat the ranges of the one before, and its index knows doubtful ranges |
+//! | 38 | a move gives up bytes that no shard has; a volume's records repeat the ranges of the one before, and its index knows doubtful ranges; a directory's small files have second copies; the leader stores the progress of periodic checks, and marks expanded chunks |
 
 pub const FIRST: u64 = 1;
 /// The level of this version.

@@ -86,7 +86,9 @@ impl Request {
             | Request::LeaveReplica(_)
             | Request::LogEnd(_) => Roles::META,
             Request::Site(_) => Roles::SITE,
-            Request::ForwardVolume(_) | Request::ReadCold(_) | Request::RenewHost(_) | Request::StoppedReplicas(_) => Roles::GATEWAY,
+            Request::ForwardVolume(_) | Request::ReadCold(_) | Request::RenewHost(_) | Request::StoppedReplicas(_) => {
+                Roles::GATEWAY
+            }
         }
     }
 }

@@ -134,7 +134,7 @@ impl Replica {
         if txn.injected(InjectedBug::ApplyLooksAtClock) {
             command.now_ms = self.0.platform.clock().unix_ms();
         }
-        follow_up.is_hash_due = self.is_hash_due(core, command.now_ms);
+        follow_up.is_hash_due = self.is_hash_due(core, txn, command)?;
         if let Some(body) = &command.body {
             self.0.bad_marks.borrow_mut().note(body);
         }

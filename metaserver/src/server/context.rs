@@ -96,6 +96,8 @@ pub(crate) struct Context {
     pub checks: PeriodicChecks,
     /// Each walk over chunks that goes first holds a clone; see `Refreshed::GOES_FIRST`.
     pub first_walks: Rc<()>,
+    /// How often this replica has marked shards as damaged. A count of chunks from before is not reused.
+    pub damage_marks: std::cell::Cell<u64>,
     /// The decoded disk rows, and the value of `Replica::disk_changes` when they were read.
     disk_table: RefCell<Option<(u64, DiskTable)>>,
     cluster_clock: RefCell<Option<ClusterClock>>,
@@ -122,6 +124,7 @@ impl Context {
             space: SpaceState::default(),
             checks: PeriodicChecks::default(),
             first_walks: Rc::default(),
+            damage_marks: Default::default(),
             platform,
             peers,
             replica,

@@ -349,7 +349,8 @@ mod tests {
         let dir = std::env::temp_dir().join(format!("bixi-damage-{}", std::process::id()));
         let row = |key: u8| (vec![key], Some((0..2000u32).map(|at| (at * at % 251) as u8).collect()));
         let read_on_thread = |store: &RocksStore, job: FrozenJob| store.reader(job, ReadKind::Page).expect("open")();
-        let meetings: [(&str, &dyn Fn(&RocksStore)); 5] = [
+        type Meet<'a> = &'a dyn Fn(&RocksStore);
+        let meetings: [(&str, Meet<'_>); 5] = [
             ("blob", &|store| _ = store.get(&[1])),
             ("blob", &|store| _ = store.scan(&[], None, &mut |_, _| true)),
             ("blob", &|store| read_on_thread(store, Box::new(|state| _ = state.get(&[1])))),

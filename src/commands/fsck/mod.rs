@@ -126,7 +126,9 @@ fn report(chunks: Option<ChunkCounts>, disks: Vec<DiskReport>, trees: Vec<TreeRe
     let disks_unchecked = unchecked().count();
     let is_faultless = differences == 0
         && unchecked().all(|disk| disk.pending.is_some())
-        && chunks.as_ref().is_some_and(|chunks| chunks.degraded + chunks.lost + chunks.damaged + chunks.doubtful_volumes == 0)
+        && chunks
+            .as_ref()
+            .is_some_and(|chunks| chunks.degraded + chunks.lost + chunks.damaged + chunks.doubtful_volumes == 0)
         && objects.problem_count == 0
         && objects.lost_count == 0
         && trees.iter().all(TreeReport::is_sound);

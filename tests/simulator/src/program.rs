@@ -376,7 +376,8 @@ fn take(sum: &mut Sum, report: &Report) {
     let is_short =
         report.virtual_seconds < 60.0 || report.operations < crate::checkers::OPERATIONS_MIN || report.faults < 1;
     // A busy seed is measured by what its links carry, and one with a damaged sector by that sector.
-    let is_measured_otherwise = [crate::busy::MARK, crate::sectors::MARK].iter().any(|mark| report.reached.contains_key(mark));
+    let is_measured_otherwise =
+        [crate::busy::MARK, crate::sectors::MARK].iter().any(|mark| report.reached.contains_key(mark));
     sum.short += u64::from(is_short && !is_measured_otherwise);
     for (name, count) in &report.reached {
         *sum.reached.entry(name).or_default() += count;

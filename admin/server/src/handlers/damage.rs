@@ -28,11 +28,11 @@ const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// It is `None` while the search runs.
-type Found = Rc<RefCell<Option<ApiResult<DamageReport>>>>;
+type SearchResult = Rc<RefCell<Option<ApiResult<DamageReport>>>>;
 
 /// The last searches by their ids, the newest first.
 #[derive(Default)]
-pub(super) struct DamageSearches(RefCell<VecDeque<(u64, Found)>>);
+pub(super) struct DamageSearches(RefCell<VecDeque<(u64, SearchResult)>>);
 
 impl Handle<FindDamage> for AdminCall {
     async fn handle(&self, FindDamage { id }: FindDamage) -> ApiResult<DamageReport> {
@@ -44,7 +44,7 @@ impl Handle<FindDamage> for AdminCall {
         }
         // One at a time, because each reads all damaged chunks. The caller repeats its request anyway.
         if searches.iter().all(|(_, found)| found.borrow().is_some()) {
-            let found = Found::default();
+            let found = SearchResult::default();
             searches.push_front((id, Rc::clone(&found)));
             searches.truncate(SEARCHES_MAX);
             let parts = Rc::clone(&self.parts);

@@ -199,8 +199,15 @@ impl AdminParts {
         let gateway = Some(self.gateway.clone());
         let volumes = Some(self.registries.clone());
         let monitor = Some(Rc::clone(&self.monitor));
-        let parts =
-            ServerParts { admin, stores, gateway, volumes, monitor, cold: Some(self.cold.clone()), ..ServerParts::default() };
+        let parts = ServerParts {
+            admin,
+            stores,
+            gateway,
+            volumes,
+            monitor,
+            cold: Some(self.cold.clone()),
+            ..ServerParts::default()
+        };
         self.gateway.platform.spawn_worker(Reporter::of_server(self.registries.meta(), parts));
     }
 

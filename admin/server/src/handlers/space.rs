@@ -3,6 +3,7 @@
 use admin_api::error::{ApiError, ApiResult};
 use admin_api::routes::Handle;
 use admin_api::space::{Compression, Reclaim, Reclaimed, SetCompression, Space};
+use client::damage::{self, Reading};
 use proto::operations::Body;
 use proto::query::StatusView;
 use proto::space::AskReclaim;
@@ -10,7 +11,7 @@ use proto::{ask, level, rows};
 use types::ids::Partition;
 
 use super::AdminCall;
-use super::errors::{meta_error, unavailable};
+use super::errors::{meta_error, unavailable, volume_error};
 
 const AFTER_MAX_S: u64 = 365 * 86_400;
 
@@ -32,6 +33,10 @@ impl Handle<SetCompression> for AdminCall {
 
 impl Handle<Reclaim> for AdminCall {
     async fn handle(&self, Reclaim { id }: Reclaim) -> ApiResult<Reclaimed> {
+        // A chunk with lost bytes is compacted only once it is known that nothing needs them.
+        if self.parts.monitor.current().await.borrow().survey().status.damaged > 0 {
+            damage::survey(&self.parts.site.volumes, Reading::OnlyNew).await.map_err(volume_error)?;
+        }
         let view = self.meta().query(ask::Reclaim(AskReclaim { id })).await.map_err(meta_error)?.unwrap_or_default();
         Ok(Reclaimed {
             done: view.is_done,

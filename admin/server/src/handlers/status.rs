@@ -5,8 +5,8 @@ use admin_api::error::ApiResult;
 use admin_api::metadata::MetadataBackup;
 use admin_api::routes::Handle;
 use admin_api::status::{
-    ChunkCounts, DrainProgress, FailureDomains, FaultTolerance, FeatureLevels, GetStatus, MetadataStatus, PeriodicCheck, RebuildRate,
-    RepairProgress, Status,
+    ChunkCounts, DrainProgress, FailureDomains, FaultTolerance, FeatureLevels, GetStatus, MetadataStatus,
+    PeriodicCheck, RebuildRate, RepairProgress, Status,
 };
 use crypto::hash::hex_encode;
 use platform::tls::ServerTls;

@@ -120,8 +120,10 @@ fn write_space(page: &mut Page, space: &admin_api::space::Space) {
 }
 
 fn write_repairs(page: &mut Page, Survey { status, disks, .. }: &Survey) {
-    let states = ["healthy", "co_located", "degraded", "lost", "damaged", "unknown"].map(|state| Labels::of("state", state));
-    let counts = [status.healthy, status.crowded, status.degraded, status.lost, status.damaged, status.unknown.unwrap_or(0)];
+    let states =
+        ["healthy", "co_located", "degraded", "lost", "damaged", "unknown"].map(|state| Labels::of("state", state));
+    let counts =
+        [status.healthy, status.crowded, status.degraded, status.lost, status.damaged, status.unknown.unwrap_or(0)];
     page.family("bixi_cluster_chunks", "Chunks by health.", states.into_iter().zip(counts));
     let age_seconds = status.counted_age_ms as f64 / 1e3;
     page.one("bixi_cluster_chunks_age_seconds", "Age of the scan that has counted all chunks.", age_seconds);

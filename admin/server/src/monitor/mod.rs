@@ -36,16 +36,16 @@ use std::time::Duration;
 
 use admin_api::overview::Overview;
 use client::damage::DamageWatch;
-use client::volume::VolumeContext;
-use proto::level;
-use proto::query::health::StoppedReplica;
 use client::meta::{MetaClient, MetaError};
+use client::volume::VolumeContext;
 use futures_util::future::{Either, select};
 use platform::clock::Instant;
 use platform::disk::Disk;
 use platform::worker::{Next, StepResult, Worker};
 use proto::ask::{self, ClusterView};
+use proto::level;
 use proto::query::health::AskHealth;
+use proto::query::health::StoppedReplica;
 use proto::service::code;
 use tokio::sync::{Mutex, OnceCell};
 
@@ -85,7 +85,11 @@ pub struct Monitor {
 
 impl Monitor {
     /// Starts its worker. `directories` lists where the history may be kept.
-    pub fn start(meta: &MetaClient, directories: impl Fn() -> Vec<Disk> + 'static, stopped_replicas: impl Fn() -> Vec<StoppedReplica> + 'static) -> Rc<Monitor> {
+    pub fn start(
+        meta: &MetaClient,
+        directories: impl Fn() -> Vec<Disk> + 'static,
+        stopped_replicas: impl Fn() -> Vec<StoppedReplica> + 'static,
+    ) -> Rc<Monitor> {
         let platform = meta.platform();
         let monitor = Rc::new(Monitor {
             meta: meta.clone(),

@@ -37,7 +37,8 @@ pub async fn correct(meta: &MetaClient, machines: &mut [Machine]) {
 pub(super) async fn stopped_replicas(meta: &MetaClient, voters: &[Voter]) -> Vec<(String, StoppedReplica)> {
     let peers = meta.peers();
     let others = voters.iter().filter(|voter| voter.machine != meta.name());
-    let addresses = std::collections::BTreeMap::from_iter(others.map(|voter| (&voter.machine, &voter.progress.address)));
+    let addresses =
+        std::collections::BTreeMap::from_iter(others.map(|voter| (&voter.machine, &voter.progress.address)));
     let ask = async |(machine, address): (&String, &String)| {
         let request = Request::StoppedReplicas(Default::default());
         let node = rpc::peers::split_address(address).0;

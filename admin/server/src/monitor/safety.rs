@@ -65,7 +65,8 @@ fn judge(survey: &Survey, safety: &Safety, rebuild: Option<&Work>) -> Verdict {
             .with([sentence!("finding.data_unreadable.remedy")]);
     }
     if survey.status.has_damaged_data() {
-        return Verdict::new(Level::Trouble, sentence!("safe.damaged")).with([sentence!("finding.data_damaged.remedy")]);
+        return Verdict::new(Level::Trouble, sentence!("safe.damaged"))
+            .with([sentence!("finding.data_damaged.remedy")]);
     }
     if let Some(uncertainty) = Uncertainty::of(survey) {
         return uncertainty.answer(survey);

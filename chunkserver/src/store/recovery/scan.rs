@@ -9,7 +9,7 @@ use platform::disk::DiskError;
 use platform::tasks::yield_now;
 use types::ids::PlacementId;
 
-use super::first_records::{Adopted, AdoptedSlots, FirstRecords, Fillers};
+use super::first_records::{Adopted, AdoptedSlots, Fillers, FirstRecords};
 use super::tail::{self, SlotReader};
 use crate::store::checkpoint::load::{Source, StartingPoint};
 use crate::store::shard::Shard;

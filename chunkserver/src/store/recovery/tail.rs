@@ -267,7 +267,17 @@ struct Tail<'a> {
 impl Tail<'_> {
     fn new(shard: &mut Shard, cut_at_rot: bool) -> Tail<'_> {
         let len = shard.durable_len();
-        Tail { shard, len, mark: len, found: Vec::new(), behind_gap: Vec::new(), bad: false, rot: 0, skipped: 0, cut_at_rot }
+        Tail {
+            shard,
+            len,
+            mark: len,
+            found: Vec::new(),
+            behind_gap: Vec::new(),
+            bad: false,
+            rot: 0,
+            skipped: 0,
+            cut_at_rot,
+        }
     }
 
     /// Adds a valid record. Returns `false` if it does not continue the shard, as with leftovers of a failed write.

@@ -116,12 +116,16 @@ impl Mapped {
         let chunk = ChunkId(read.chunk);
         match self.reader.read_once(chunk, read.offset, read.len).await {
             Ok(bytes) => {
-                let slice = |piece: &StoredRange| bytes.slice((piece.offset - read.offset) as usize..).slice(..piece.len as usize);
+                let slice = |piece: &StoredRange| {
+                    bytes.slice((piece.offset - read.offset) as usize..).slice(..piece.len as usize)
+                };
                 Ok(read.pieces.iter().map(|piece| (*piece, slice(piece))).collect())
             }
             // The damage may lie between the pieces.
             Err(ReadError::TooFewShards(_) | ReadError::Lost(..)) if read.pieces.len() > 1 => {
-                let alone = async |piece: &StoredRange| Ok((*piece, self.reader.read_once(chunk, piece.offset, piece.len).await?));
+                let alone = async |piece: &StoredRange| {
+                    Ok((*piece, self.reader.read_once(chunk, piece.offset, piece.len).await?))
+                };
                 Box::pin(try_join_all(read.pieces.iter().map(alone))).await
             }
             Err(error) => Err(error),
@@ -224,7 +228,11 @@ impl Mapped {
 }
 
 /// Takes what [`stored::read_page`] has found.
-pub(crate) fn install(index: &mut Index, row: &PageRow, page: Option<Result<IndexPage, String>>) -> Result<(), VolumeError> {
+pub(crate) fn install(
+    index: &mut Index,
+    row: &PageRow,
+    page: Option<Result<IndexPage, String>>,
+) -> Result<(), VolumeError> {
     match page.transpose().map_err(VolumeError::Damaged)? {
         Some(page) => index.install(row, &page).map_err(|error| VolumeError::Damaged(error.to_string())),
         None => {

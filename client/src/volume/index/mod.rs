@@ -245,7 +245,9 @@ impl Index {
 
     /// Replaces a page that is lost by an empty one, whose range is doubtful. The bytes that it has named stay counted as live.
     pub fn lose_page(&mut self, from: &PageRow) {
-        if let Some(page) = self.pages.get_mut(&from.page).filter(|page| page.extents.is_none() && page.stored.as_ref() == Some(from)) {
+        if let Some(page) =
+            self.pages.get_mut(&from.page).filter(|page| page.extents.is_none() && page.stored.as_ref() == Some(from))
+        {
             page.extents = Some(Vec::new());
             self.touch(from.page);
             self.doubt(from.page * PAGE_SPAN..(from.page + 1) * PAGE_SPAN);

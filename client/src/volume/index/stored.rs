@@ -20,13 +20,18 @@ pub(crate) fn spare_mark(chunk: u64, data_at: u64) -> u64 {
 /// Bytes of an index. `None` if they are lost, and their spare is too.
 pub(crate) async fn read(reader: &ChunkReader, chunk: u64, offset: u64, len: u64) -> Result<Option<Bytes>, ReadError> {
     match reader.read_once(ChunkId(chunk), offset, len).await {
-        Err(error @ (ReadError::TooFewShards(_) | ReadError::Lost(..))) => Box::pin(read_spare(reader, chunk, offset, len, error)).await,
+        Err(error @ (ReadError::TooFewShards(_) | ReadError::Lost(..))) => {
+            Box::pin(read_spare(reader, chunk, offset, len, error)).await
+        }
         read => read.map(Some),
     }
 }
 
 /// `None` if the page is lost. The inner error is that of bytes which are no page.
-pub(crate) async fn read_page(reader: &ChunkReader, row: &PageRow) -> Result<Option<Result<IndexPage, String>>, ReadError> {
+pub(crate) async fn read_page(
+    reader: &ChunkReader,
+    row: &PageRow,
+) -> Result<Option<Result<IndexPage, String>>, ReadError> {
     let bytes = read(reader, row.chunk, row.offset.into(), row.len.max(1).into()).await?;
     Ok(bytes.map(|bytes| proto::decode(&bytes).map_err(|error| error.to_string())))
 }

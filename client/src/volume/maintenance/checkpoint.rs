@@ -167,7 +167,8 @@ impl Volume {
         let journal = &self.0.journal;
         let append = async |moved_from| {
             let sequence = if journal.vouches { self.0.queue.last_given() } else { 0 };
-            let record = Record { kind: record_kind::INDEX, sequence, moved_from, data: data.clone(), ..Record::default() };
+            let record =
+                Record { kind: record_kind::INDEX, sequence, moved_from, data: data.clone(), ..Record::default() };
             journal.append(record).await
         };
         let (mut chunk, mut offset) = append(0).await?;

@@ -28,7 +28,7 @@ pub(crate) struct JournalScan {
 }
 
 /// The ranges that lost records may have changed, by their numbers.
-pub(crate) type Doubts = BTreeMap<u64, Vec<Range<u64>>>;
+pub(crate) type DoubtfulRanges = BTreeMap<u64, Vec<Range<u64>>>;
 
 impl JournalScan {
     /// Reads these chunks, which must be in the order of the journal.
@@ -44,11 +44,19 @@ impl JournalScan {
         Ok(scan)
     }
 
-    async fn add(&mut self, mut stored: Records<'_>, chunk: u64, is_striped: bool, row: &VolumeRow) -> Result<(), VolumeError> {
+    async fn add(
+        &mut self,
+        mut stored: Records<'_>,
+        chunk: u64,
+        is_striped: bool,
+        row: &VolumeRow,
+    ) -> Result<(), VolumeError> {
         let mut holds_moved_data = false;
         loop {
             let record = stored.next().await?;
-            holds_moved_data |= record.as_ref().is_some_and(|record| record.head.kind == record_kind::MOVED && record.head.sequence == 0);
+            holds_moved_data |= record
+                .as_ref()
+                .is_some_and(|record| record.head.kind == record_kind::MOVED && record.head.sequence == 0);
             if holds_moved_data && is_striped {
                 // Such a chunk holds nothing else.
                 return Ok(());
@@ -72,16 +80,18 @@ impl JournalScan {
     }
 
     /// The records up to `indexed` are in the index, and those up to `frozen` are in a snapshot.
-    pub(crate) fn doubts(&self, indexed: u64, frozen: u64) -> Doubts {
-        let mut doubts = Doubts::new();
+    pub(crate) fn doubts(&self, indexed: u64, frozen: u64) -> DoubtfulRanges {
+        let mut doubts = DoubtfulRanges::new();
         let mut before: Option<&StoredRecord> = None;
         let mut expected = indexed + 1;
         for (number, (_, record)) in &self.records {
             if *number > expected {
                 let is_of_one_owner = before.is_some_and(|before| before.head.epoch == record.head.epoch);
                 // Of another owner's records nothing is known. This one's begin with the first that repeats no ranges.
-                let first_own = if is_of_one_owner { Some(expected) } else { record.earlier.as_ref().map(|_| number - 1) };
-                if self.has_lost_heads || first_own.is_some_and(|first| self.is_acknowledged(first, record.head.epoch)) {
+                let first_own =
+                    if is_of_one_owner { Some(expected) } else { record.earlier.as_ref().map(|_| number - 1) };
+                if self.has_lost_heads || first_own.is_some_and(|first| self.is_acknowledged(first, record.head.epoch))
+                {
                     let known = record.earlier.clone().filter(|_| *number == expected + 1);
                     let ranges = known.unwrap_or(vec![EVERYTHING]);
                     // A snapshot may have been taken between the first of them and the last.
@@ -121,7 +131,7 @@ mod tests {
     use proto::disk::journal::{Head, record_kind};
     use types::ids::VolumeId;
 
-    use super::{Doubts, EVERYTHING, JournalScan, StoredRecord};
+    use super::{DoubtfulRanges, EVERYTHING, JournalScan, StoredRecord};
 
     /// Each record is given by its number, its owner's epoch and its `settled_distance`. It repeats a range that begins at the
     /// number before, unless it is its owner's first.
@@ -129,31 +139,41 @@ mod tests {
         let record = |&(sequence, epoch, settled_distance): &(u64, u64, u8)| {
             let kind = record_kind::CHANGES;
             let volume = VolumeId(1);
-            let head =
-                Head { kind, volume, epoch, sequence, entries: 0, data_len: 0, moved_from: 0, data_sum: 0, settled_distance };
-            let earlier = (!firsts.contains(&sequence)).then(|| Vec::from_iter(std::iter::once(sequence - 1..sequence)));
+            let head = Head {
+                kind,
+                volume,
+                epoch,
+                sequence,
+                entries: 0,
+                data_len: 0,
+                moved_from: 0,
+                data_sum: 0,
+                settled_distance,
+            };
+            let earlier =
+                (!firsts.contains(&sequence)).then(|| Vec::from_iter(std::iter::once(sequence - 1..sequence)));
             (sequence, (1, StoredRecord { head, entries: Vec::new(), earlier, data_at: 0 }))
         };
         JournalScan { records: records.iter().map(record).collect(), ..JournalScan::default() }
     }
 
-    fn only(number: u64, range: std::ops::Range<u64>) -> Doubts {
+    fn only(number: u64, range: std::ops::Range<u64>) -> DoubtfulRanges {
         [(number, vec![range])].into()
     }
 
     #[test]
     fn gap_is_damage_only_if_a_later_record_of_its_owner_vouches_for_it() {
-        assert_eq!(scan(&[(11, 1, 1), (13, 1, 2), (14, 1, 3)], &[]).doubts(10, 0), Doubts::new());
+        assert_eq!(scan(&[(11, 1, 1), (13, 1, 2), (14, 1, 3)], &[]).doubts(10, 0), DoubtfulRanges::new());
         assert_eq!(scan(&[(11, 1, 1), (13, 1, 2), (14, 1, 2)], &[]).doubts(10, 0), only(12, 12..13));
-        assert_eq!(scan(&[(11, 1, 1), (13, 1, 2), (14, 2, 1), (15, 2, 1)], &[14]).doubts(10, 0), Doubts::new());
-        assert_eq!(scan(&[(13, 2, 1)], &[13]).doubts(10, 0), Doubts::new());
+        assert_eq!(scan(&[(11, 1, 1), (13, 1, 2), (14, 2, 1), (15, 2, 1)], &[14]).doubts(10, 0), DoubtfulRanges::new());
+        assert_eq!(scan(&[(13, 2, 1)], &[13]).doubts(10, 0), DoubtfulRanges::new());
         assert_eq!(scan(&[(11, 1, 1), (14, 1, 1)], &[]).doubts(10, 0)[&12], [EVERYTHING]);
     }
 
     #[test]
     fn lost_head_puts_in_doubt_what_is_missing_and_nothing_else() {
         let damaged = |records, has_lost_end| JournalScan { has_lost_heads: true, has_lost_end, ..scan(records, &[]) };
-        assert_eq!(damaged(&[(11, 1, 1), (12, 1, 1)], false).doubts(10, 0), Doubts::new());
+        assert_eq!(damaged(&[(11, 1, 1), (12, 1, 1)], false).doubts(10, 0), DoubtfulRanges::new());
         assert_eq!(damaged(&[(11, 1, 0), (13, 1, 0)], false).doubts(10, 0), only(12, 12..13));
         assert_eq!(damaged(&[(11, 1, 1)], true).doubts(10, 0), only(12, EVERYTHING));
         assert_eq!(damaged(&[(11, 1, 1)], false).doubts(10, 12), only(12, EVERYTHING));

@@ -25,7 +25,7 @@ use proto::volume::{AttachVolume, SnapshotRow, VolumeRow};
 use proto::volume_index::PageRow;
 use types::ids::ChunkId;
 
-use super::journal_scan::{Doubts, JournalScan};
+use super::journal_scan::{DoubtfulRanges, JournalScan};
 use super::watch::RowWatcher;
 use crate::chunk::reader::{ChunkReader, SealedChunk};
 use crate::meta::{MetaClient, MetaError};
@@ -39,9 +39,9 @@ use crate::volume::error::{StopReason, VolumeError};
 use crate::volume::ids::Ownership;
 use crate::volume::index::{Index, Moment, mapped, stored};
 use crate::volume::maintenance::Maintenance;
+use crate::volume::records::StoredRecord;
 use crate::volume::snapshots::{read_root, ready};
 use crate::volume::write_path::journal::{ChunkOrders, Journal};
-use crate::volume::records::StoredRecord;
 use crate::volume::writes::apply_record;
 
 /// How long sealing an older owner's chunks is retried.
@@ -213,7 +213,8 @@ async fn recover(
     let unsaved: Vec<SnapshotRow> =
         snapshots(meta, row.id()).await?.into_iter().filter(|snapshot| !snapshot.ready).collect();
     let for_moves = Vec::from_iter(all.iter().filter(|one| one.row.is_for_moves).map(|one| one.chunk));
-    let in_order = later.iter().filter(|chunk| !for_moves.contains(chunk)).filter_map(|chunk| Some((*chunk, *ends.get(chunk)?)));
+    let in_order =
+        later.iter().filter(|chunk| !for_moves.contains(chunk)).filter_map(|chunk| Some((*chunk, *ends.get(chunk)?)));
     let mut scan = JournalScan::of(reader, &row, in_order).await?;
     // The sequence numbers of discarded records are not reused, because those records stay in their chunks.
     let mut highest = scan.records.last_key_value().map_or(0, |(number, _)| *number);
@@ -222,7 +223,7 @@ async fn recover(
     let feature_level = level_of(meta).await?;
     let is_all_indexed = before.is_closed() && row.epoch == before.epoch + 1;
     let frozen = unsaved.iter().map(|snapshot| snapshot.sequence).max().unwrap_or(0);
-    let doubts = if is_all_indexed { Doubts::new() } else { scan.doubts(row.sequence, frozen) };
+    let doubts = if is_all_indexed { DoubtfulRanges::new() } else { scan.doubts(row.sequence, frozen) };
     if let Some((last, _)) = doubts.last_key_value() {
         if feature_level < level::BOUNDED_DAMAGE {
             return Err(VolumeError::Damaged(format!(
@@ -250,7 +251,8 @@ async fn recover(
     if was_other && waited < LEASE_OVER {
         clock.sleep(LEASE_OVER - waited).await;
     }
-    let journal = Journal::new(context, &row, Rc::clone(&orders), Rc::clone(&stop_reason), config.chunk_len, feature_level);
+    let journal =
+        Journal::new(context, &row, Rc::clone(&orders), Rc::clone(&stop_reason), config.chunk_len, feature_level);
     let found = RecoveredState {
         since,
         index,
@@ -385,7 +387,7 @@ async fn replay(
     row: &VolumeRow,
     wanted: &[u64],
     records: NumberedRecords,
-    mut doubts: Doubts,
+    mut doubts: DoubtfulRanges,
     index: &mut Index,
     snapshots: &[SnapshotRow],
 ) -> Result<u64, VolumeError> {

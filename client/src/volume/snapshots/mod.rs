@@ -29,8 +29,8 @@ use super::convert::meta_error;
 use super::device::Volume;
 use super::error::VolumeError;
 use super::ids::SnapshotId;
-use super::index::stored;
 use super::index::mapped::{Change, Mapped, changes};
+use super::index::stored;
 use super::index::{Index, MappedRange, Moment};
 use crate::chunk::reader::ChunkReader;
 use crate::meta::MetaClient;
@@ -377,7 +377,10 @@ pub(crate) async fn read_root(reader: &ChunkReader, root: &[ExtentRow]) -> Resul
     read_root_unless_lost(reader, root).await?.ok_or_else(lost)
 }
 
-pub(crate) async fn read_root_unless_lost(reader: &ChunkReader, root: &[ExtentRow]) -> Result<Option<Index>, VolumeError> {
+pub(crate) async fn read_root_unless_lost(
+    reader: &ChunkReader,
+    root: &[ExtentRow],
+) -> Result<Option<Index>, VolumeError> {
     let mut bytes = Buffer::with_capacity(root.iter().map(|piece| piece.len as usize).sum());
     for piece in root {
         let read = stored::read(reader, piece.chunk, piece.offset, piece.len).await;

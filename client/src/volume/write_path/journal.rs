@@ -7,7 +7,9 @@ use std::rc::Rc;
 use bytes::Bytes;
 use crypto::suite::BLOCK;
 use platform::buffer::Buffer;
-use proto::disk::journal::{ENTRY_LEN, Entry, EntryKind, HEAD_LEN, Head, ENTRIES_MAX, data_sum, encode_head_with_earlier, record_kind};
+use proto::disk::journal::{
+    ENTRIES_MAX, ENTRY_LEN, Entry, EntryKind, HEAD_LEN, Head, data_sum, encode_head_with_earlier, record_kind,
+};
 use proto::keys::partition_of;
 use proto::level;
 use proto::operations::Body;
@@ -78,7 +80,8 @@ impl Journal {
                 let chunks: Vec<u64> = granted.iter().map(|entry| entry.chunk).collect();
                 let count = chunks.len() as u64;
                 let is_for_moves = granted_for != chunk_policy;
-                let body = Body::TakeChunks(TakeChunks { volume: volume.0, epoch, chunks: chunks.clone(), is_for_moves });
+                let body =
+                    Body::TakeChunks(TakeChunks { volume: volume.0, epoch, chunks: chunks.clone(), is_for_moves });
                 match meta.command(partition, body).await {
                     Ok(outcome) => {
                         let next = outcome.volume.map_or(count, |row| row.next_order);
@@ -128,7 +131,13 @@ impl Journal {
 
     /// The next record of changes. It must be called in the order of their sequence numbers. All of this owner's records up to
     /// `acknowledged` have been.
-    pub(crate) fn record_of_changes(&self, sequence: u64, acknowledged: Option<u64>, entries: Vec<Entry>, data: Vec<Bytes>) -> Record {
+    pub(crate) fn record_of_changes(
+        &self,
+        sequence: u64,
+        acknowledged: Option<u64>,
+        entries: Vec<Entry>,
+        data: Vec<Bytes>,
+    ) -> Record {
         let mut earlier = if self.repeats { self.last_entries.replace(entries.clone()) } else { Vec::new() };
         if entries.len() + earlier.len() > ENTRIES_MAX {
             earlier.clear();

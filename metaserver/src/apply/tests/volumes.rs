@@ -28,7 +28,10 @@ impl World {
     }
 
     fn take(&mut self, volume: &VolumeRow, epoch: u64, chunk: u64) -> Outcome {
-        self.command(1, Body::TakeChunks(TakeChunks { volume: volume.id, epoch, chunks: vec![chunk], is_for_moves: false }))
+        self.command(
+            1,
+            Body::TakeChunks(TakeChunks { volume: volume.id, epoch, chunks: vec![chunk], is_for_moves: false }),
+        )
     }
 
     fn checkpoint(

@@ -166,6 +166,7 @@ impl InventoryCheck {
         if !bad.is_empty() {
             tracing::warn!(disk, shards = bad.len(), "damaged or missing shards are repaired");
             context.propose_own(Body::MarkBad(DiskShards { disk, shards: bad })).await?;
+            context.damage_marks.update(|count| count + 1);
             self.repairs.invalidate();
         }
         if !expired.is_empty() {

@@ -103,7 +103,9 @@ impl Running {
                 Check::Objects => crate::apply::check::run(state),
                 Check::DamagedNames(ask) => match super::damaged_names::find(state, &ask) {
                     Ok(names) => CheckReport { damaged: Some(names), ..CheckReport::default() },
-                    Err(error) => CheckReport { problem_count: 1, problems: vec![error.to_string()], ..CheckReport::default() },
+                    Err(error) => {
+                        CheckReport { problem_count: 1, problems: vec![error.to_string()], ..CheckReport::default() }
+                    }
                 },
             };
             // The report of a stopped check would say that the state cannot be read.

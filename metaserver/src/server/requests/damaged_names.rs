@@ -65,7 +65,8 @@ impl Search<'_> {
     }
 
     fn bucket(&mut self, bucket: &BucketRow, is_trashed: bool) -> Result<()> {
-        let base = DamagedEntry { dataset: bucket.id, bucket: bucket.name.clone(), is_trashed, ..DamagedEntry::default() };
+        let base =
+            DamagedEntry { dataset: bucket.id, bucket: bucket.name.clone(), is_trashed, ..DamagedEntry::default() };
         for table in keys::CONTENT_TABLES {
             self.scan(&keys::content(table, bucket.id(), ""), |this, place, value| match table {
                 table::UPLOAD => this.upload(bucket, &base, place),
@@ -159,7 +160,9 @@ impl Search<'_> {
         for part in &body.blobs {
             if let Some(lost) = self.blobs.get(&(keys::partition_of(bucket.id), BlobId(part.blob))) {
                 let known = lost.iter().filter(|_| part.encryption.is_none());
-                ranges.get_or_insert_with(RangeSet::default).extend(known.map(|one| start + one.start..start + one.end));
+                ranges
+                    .get_or_insert_with(RangeSet::default)
+                    .extend(known.map(|one| start + one.start..start + one.end));
             }
             start += part.len;
         }

@@ -27,8 +27,6 @@ use types::ids::{BucketId, SessionId};
 
 use super::allowances::{Demands, REPORT_KEPT};
 use super::checks::{Check, Checks};
-use crate::apply::losses;
-use crate::server::scan::damaged_chunks;
 use super::drained::unless_backup_lacks_drain;
 use super::events::EventLeases;
 use super::exports::ExportQueries;
@@ -44,6 +42,7 @@ use super::trees::TreeRead;
 use super::uploads::unfinished_uploads;
 use super::volumes::{VolumeWatch, numbered, with_snapshot};
 use super::{aliases, as_of, bucket_snapshots, lookups, trees, usage};
+use crate::apply::losses;
 use crate::apply::operator_settings;
 use crate::apply::sessions::{self, SessionState};
 use crate::apply::trees::exists as is_tree;
@@ -54,6 +53,7 @@ use crate::server::context::{REVOCATION_ROUNDS_MAX, files_keep_changing};
 use crate::server::error::MetaServerError;
 use crate::server::keyring::Keyring;
 use crate::server::parts::Parts;
+use crate::server::scan::damaged_chunks;
 use crate::store::{FrozenState, StoreFault};
 
 pub(crate) struct Queries {

@@ -48,6 +48,7 @@ pub(super) struct Count {
     pub work: WorkSummary,
     applied: u64,
     term: u64,
+    damage_marks: u64,
 }
 
 pub(super) struct DamageCount {
@@ -76,7 +77,8 @@ impl DamageCount {
             let term = self.context.replica.term();
             let now = self.context.platform.clock().now();
             let is_good = |(count, walked): &(Rc<Count>, Walked)| {
-                let is_quiet = !count.chunks.has_damage() && now < walked.ended + quiet_life;
+                let is_sound = !count.chunks.has_damage() && count.damage_marks == self.context.damage_marks.get();
+                let is_quiet = is_sound && now < walked.ended + quiet_life;
                 let is_recent = count.applied >= applied || is_quiet || !walked.has_paused(PAUSE_FACTOR, now);
                 count.disks == disks && count.term == term && count.extent == extent && is_recent
             };
@@ -120,7 +122,16 @@ impl DamageCount {
         let working = entries.into_iter().filter(DiskEntry::is_working);
         let readable = ReadableDisks::new(working).with_undecided(disks.undecided.clone());
         let counter = Counter {
-            count: Count { extent, disks, covered, chunks, work, applied, term: self.context.replica.term() },
+            count: Count {
+                extent,
+                disks,
+                covered,
+                chunks,
+                work,
+                applied,
+                term: self.context.replica.term(),
+                damage_marks: self.context.damage_marks.get(),
+            },
             readable,
             pool: Rc::unwrap_or_clone(self.allocator.pool()?),
         };

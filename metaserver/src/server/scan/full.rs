@@ -152,7 +152,7 @@ impl Visitor for Scanner {
         let pool = &mut self.disks.pool;
         self.chunks.add(row, &self.disks.readable);
         let mut job = self.work.plan(chunk, row, pool);
-        if job.as_ref().is_some_and(|job| job.why != why::COMPACT && job.is_blocked()) {
+        if job.as_ref().is_some_and(|job| job.why != why::COMPACT && (job.is_blocked() || row.loss.is_some())) {
             // A compaction makes room, and replaces the other job as well.
             job = pool.compaction_for(chunk, row).or(job);
         }

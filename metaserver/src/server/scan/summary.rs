@@ -90,9 +90,7 @@ impl ChunkSummary {
             self.lost += 1;
         } else if row.has_harmful_loss() || needs_damaged && row.loss.is_none() {
             self.damaged += 1;
-        } else if needs_damaged {
-            self.degraded += 1;
-        } else if disks.len() >= policy.needed() && disks.len() + pending.count() < policy.shards() {
+        } else if needs_damaged || disks.len() >= policy.needed() && disks.len() + pending.count() < policy.shards() {
             self.degraded += 1;
         } else if disks.len() < policy.shards() {
             self.unknown += 1;

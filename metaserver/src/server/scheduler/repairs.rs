@@ -69,7 +69,11 @@ impl Repairs {
             if !queue.is_old(now) || self.last_refill.get().is_some_and(|last| !last.has_paused(pause, now)) {
                 return Ok(None);
             }
-            let refiller = Refiller { pool: pool.clone(), working: self.context.disk_states()?.working, refill: queue.begin_refill(now) };
+            let refiller = Refiller {
+                pool: pool.clone(),
+                working: self.context.disk_states()?.working,
+                refill: queue.begin_refill(now),
+            };
             Ok(Some(Walk::new(&self.context, ChunkSet::missing(), refiller)))
         };
         self.refresher.refresh(&self.context, self, begin).await

@@ -120,7 +120,9 @@ impl Case {
         for structure in LARGE_STRUCTURES.into_iter().chain(SMALL_FILES.map(Structure::SmallFile)) {
             let is_one_sector = matches!(structure, Structure::StoreMark | Structure::SmallFile(_));
             for place in PLACES.into_iter().take(if is_one_sector { 1 } else { PLACES.len() }) {
-                all.extend(STOPS.iter().flat_map(|&stop| HARMS.map(|harm| Case { pool, stop, structure, place, harm })));
+                all.extend(
+                    STOPS.iter().flat_map(|&stop| HARMS.map(|harm| Case { pool, stop, structure, place, harm })),
+                );
             }
         }
         all

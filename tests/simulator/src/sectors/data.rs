@@ -68,7 +68,8 @@ impl Data {
     pub(super) async fn write(&self, server: &Server, policy: Redundancy, draw: &Draw) -> Done<(Volume, Mount)> {
         server.objects.create_bucket(&BucketName::new(BUCKET)?, "owner").await?;
         server.objects.create_bucket_of_kind(&BucketName::new(TREE)?, "owner", BucketKind::Tree).await?;
-        volume::create(server.meta(), VOLUME, VOLUME_BLOCKS * BLOCK, policy, Partition(0), VolumeOptions::default()).await?;
+        volume::create(server.meta(), VOLUME, VOLUME_BLOCKS * BLOCK, policy, Partition(0), VolumeOptions::default())
+            .await?;
         let volume = Volume::attach(&server.volumes, VOLUME, false, None).await?;
         for block in 0..VOLUME_BLOCKS / 2 {
             self.write_block(&volume, block, draw.word()).await?;
@@ -80,7 +81,8 @@ impl Data {
         }
         let mount = mount(server).await?;
         for number in 0..10 {
-            let name = if number % 3 == 1 { Name::File(format!("f{number}")) } else { Name::Object(format!("o{number}")) };
+            let name =
+                if number % 3 == 1 { Name::File(format!("f{number}")) } else { Name::Object(format!("o{number}")) };
             let size = if number == 2 { (1 << 20) + draw.below(1 << 18) } else { draw.between(20_000, 90_000) };
             self.write_blob(server, &mount, name, (draw.word(), size)).await?;
         }
@@ -130,9 +132,10 @@ impl Data {
     pub(super) async fn read(&self, server: &Server) -> Done<Reads> {
         let mut reads = Reads::default();
         let mount = mount(server).await?;
-        for (name, (value, size)) in self.blobs.borrow().clone() {
+        let blobs = self.blobs.borrow().clone();
+        for (name, (value, size)) in blobs {
             let expected = content(value, size as usize);
-            let mut pending = vec![0..size];
+            let mut pending = Vec::from_iter(std::iter::once(0..size));
             while let Some(range) = pending.pop() {
                 match read_blob(server, &mount, &name, range.clone()).await {
                     Ok(Some(bytes)) if bytes == expected[range.start as usize..range.end as usize] => {}
@@ -192,7 +195,9 @@ impl Data {
         for block in ranges.iter().flat_map(|range| range.start / BLOCK..range.end.div_ceil(BLOCK)) {
             let bytes = volume.read(block * BLOCK, BLOCK).await?;
             let values = self.blocks.borrow().get(&block).cloned().unwrap_or_default();
-            let agrees = |value: &u64| content(*value, BLOCK as usize).iter().zip(&bytes).all(|(old, now)| old == now || *now == 0);
+            let agrees = |value: &u64| {
+                content(*value, BLOCK as usize).iter().zip(&bytes).all(|(old, now)| old == now || *now == 0)
+            };
             if !values.iter().any(agrees) && bytes.iter().any(|byte| *byte != 0) {
                 return Err(format!("block {block} has foreign bytes after its loss was accepted").into());
             }

@@ -95,7 +95,10 @@ impl Story {
         self.sleep(3 * SCRUB_ROUND).await;
         self.await_health().await?;
         let last = self.client(async |story, server| story.data.read(&server).await).await?;
-        match last.failed.is_empty() && last.missing == reads.missing && last.older.iter().all(|one| reads.older.contains(one)) {
+        match last.failed.is_empty()
+            && last.missing == reads.missing
+            && last.older.iter().all(|one| reads.older.contains(one))
+        {
             true => Ok(()),
             false => Err(format!("in the end: {last:?}").into()),
         }
@@ -116,8 +119,9 @@ impl Story {
     }
 
     async fn write_and_stop(self: &Rc<Self>) -> Done {
-        let (volume, mount) =
-            self.client(async |story, server| story.data.write(&server, story.case.pool.policy, &story.site.draw).await).await?;
+        let (volume, mount) = self
+            .client(async |story, server| story.data.write(&server, story.case.pool.policy, &story.site.draw).await)
+            .await?;
         self.site.operations.set(1);
         if self.case.stop == Stop::InGoodOrder {
             self.client(async move |_, _| {
@@ -125,7 +129,8 @@ impl Story {
                 Ok(volume.detach().await?)
             })
             .await?;
-            for server in self.servers.borrow().clone() {
+            let servers = self.servers.borrow().clone();
+            for server in servers {
                 server.meta().platform().clone().tasks().spawn(async move { server.storage.settle().await }).await?;
             }
         }
@@ -141,7 +146,8 @@ impl Story {
     /// Returns the machine and the directory that were hit, or `None` if no directory has the sector.
     fn damage(&self) -> Done<Option<((String, String), Hit)>> {
         let Site { simulation, machines, draw, .. } = &*self.site;
-        let dirs = machines.iter().flat_map(|own| own.dirs.iter().map(|dir| (own.name.clone(), dir.display().to_string())));
+        let dirs =
+            machines.iter().flat_map(|own| own.dirs.iter().map(|dir| (own.name.clone(), dir.display().to_string())));
         let mut dirs = Vec::from_iter(dirs);
         let first = draw.below(dirs.len() as u64) as usize;
         dirs.rotate_left(first);
@@ -165,7 +171,10 @@ impl Story {
             let platform = self.site.simulation.node(&own.name);
             platform.tasks().spawn(Server::start(platform.clone(), own.clone(), self.case.pool.policy))
         });
-        let servers = join_all(starts).await.into_iter().map(|started| started.map_err(|error| NodeError::new(error.to_string()))?);
+        let servers = join_all(starts)
+            .await
+            .into_iter()
+            .map(|started| started.map_err(|error| NodeError::new(error.to_string()))?);
         self.servers.replace(servers.collect::<Result<_, _>>()?);
         self.servers.borrow()[0].watch_damage();
         Ok(())
@@ -182,7 +191,8 @@ impl Story {
         let own = self.site.machines[0].clone();
         let platform = self.site.simulation.node(&own.name);
         let dirs = own.dirs.clone();
-        let options = RecoverOptions { dirs, from: None, absent: Vec::new(), up_to_damage: true, stop_before: None, engine: own };
+        let options =
+            RecoverOptions { dirs, from: None, absent: Vec::new(), up_to_damage: true, stop_before: None, engine: own };
         let inside = platform.clone();
         platform.tasks().spawn(async move { Recovery::prepare(&inside, options).await?.run(&|_| {}).await }).await??;
         self.stop_all();
@@ -207,7 +217,10 @@ impl Story {
         let failed_max = if has_one_copy && hit.record_bytes > 0 { hit.record_bytes + 2 * BLOCK } else { 0 };
         let is_bounded = failed_bytes <= failed_max
             && reads.older.iter().all(|block| may_vanish(has_one_copy) && is_last_block(block))
-            && reads.missing.iter().all(|name| may_vanish(has_one_log) && self.case.structure == Structure::RaftLog && is_last_blob(name));
+            && reads
+                .missing
+                .iter()
+                .all(|name| may_vanish(has_one_log) && self.case.structure == Structure::RaftLog && is_last_blob(name));
         if is_bounded { Ok(()) } else { Err(format!("the damage has cost too much: {reads:?}").into()) }
     }
 
@@ -226,7 +239,9 @@ impl Story {
         let by_blocks = |ranges: &RangeSet| {
             RangeSet::from_iter(ranges.iter().map(|one| one.start / BLOCK * BLOCK..one.end.next_multiple_of(BLOCK)))
         };
-        let in_blocks = |all: &BTreeMap<Name, RangeSet>| Vec::from_iter(all.iter().map(|(name, one)| (name.clone(), by_blocks(one))));
+        let in_blocks = |all: &BTreeMap<Name, RangeSet>| {
+            Vec::from_iter(all.iter().map(|(name, one)| (name.clone(), by_blocks(one))))
+        };
         if in_blocks(&listed) != in_blocks(&reads.failed) {
             return Err(format!("{:?} cannot be read, but {listed:?} is listed", reads.failed).into());
         }
@@ -253,7 +268,10 @@ impl Story {
             let mut disks = server.meta().query(ask::Disks).await?.into_iter();
             let found = disks.find(|one| one.row.path == path && (is_standalone || one.row.node == machine));
             let disk = found.ok_or("the disk is not listed")?.disk;
-            server.meta().command(Partition(0), Body::DrainDisks(DrainDisks { disks: vec![disk], draining: true })).await?;
+            server
+                .meta()
+                .command(Partition(0), Body::DrainDisks(DrainDisks { disks: vec![disk], draining: true }))
+                .await?;
             Ok(disk)
         });
         let disk = disk.await?;
@@ -317,7 +335,10 @@ impl Story {
     }
 
     /// Runs `work` in the process of the first machine.
-    async fn client<T: 'static>(self: &Rc<Self>, work: impl AsyncFnOnce(Rc<Story>, Rc<Server>) -> Done<T> + 'static) -> Done<T> {
+    async fn client<T: 'static>(
+        self: &Rc<Self>,
+        work: impl AsyncFnOnce(Rc<Story>, Rc<Server>) -> Done<T> + 'static,
+    ) -> Done<T> {
         let server = self.servers.borrow()[0].clone();
         server.meta().platform().tasks().spawn(work(self.clone(), server.clone())).await?
     }

@@ -32,7 +32,11 @@ pub(super) struct Server {
 }
 
 impl Server {
-    pub(super) async fn start(platform: Platform, own: Rc<Machine>, policy: Redundancy) -> Result<Rc<Server>, NodeError> {
+    pub(super) async fn start(
+        platform: Platform,
+        own: Rc<Machine>,
+        policy: Redundancy,
+    ) -> Result<Rc<Server>, NodeError> {
         let usual = machine::config(&own);
         let stores = StoreSettings { scrub: Some(SCRUB_ROUND), ..usual.stores };
         let config = NodeConfig { redundancy: Some(policy), stores, ..usual };

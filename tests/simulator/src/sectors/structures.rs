@@ -85,7 +85,8 @@ impl Directory<'_> {
                 let differs = |other: &[u8]| other != sector && other.iter().any(|byte| *byte != 0);
                 let others = Vec::from_iter((0..).zip(content.chunks(BLOCK)).filter(|(_, other)| differs(other)));
                 // A sector of the same kind is the hardest to tell from the right one.
-                let alike = Vec::from_iter(others.iter().copied().filter(|(_, other)| other.get(..4) == sector.get(..4)));
+                let alike =
+                    Vec::from_iter(others.iter().copied().filter(|(_, other)| other.get(..4) == sector.get(..4)));
                 let choices = if alike.is_empty() || draw.chance(0.3) { others } else { alike };
                 let (from, _): (u64, _) = *choices.get(draw.below(choices.len().max(1) as u64) as usize)?;
                 DiskFault::Misdirect { file, from: from * BLOCK as u64, to: offset }
@@ -97,7 +98,8 @@ impl Directory<'_> {
 
     /// The files that belong to no [`Structure`]. A new kind of file must be added there.
     pub(super) fn unknown_files(&self) -> Vec<String> {
-        let prefixes = [DATA, "journal-", "checkpoint-", "log-", "copy-of-"].into_iter().chain(IDLE_FILES).chain(SMALL_FILES);
+        let prefixes =
+            [DATA, "journal-", "checkpoint-", "log-", "copy-of-"].into_iter().chain(IDLE_FILES).chain(SMALL_FILES);
         self.files().filter(|file| !prefixes.clone().any(|prefix| file.starts_with(prefix))).collect()
     }
 
@@ -124,7 +126,9 @@ impl Directory<'_> {
             Structure::StoreJournal => return self.written_sectors("journal-"),
             Structure::StoreBase => return self.written_sectors("checkpoint-"),
             Structure::RaftLog => return log_blocks(self.simulation, self.machine, self.path),
-            Structure::SmallFile(name) => return self.files().filter(|file| file == name).map(|file| (file, 0)).collect(),
+            Structure::SmallFile(name) => {
+                return self.files().filter(|file| file == name).map(|file| (file, 0)).collect();
+            }
         };
         blocks.into_iter().map(|block| (DATA.to_owned(), block)).collect()
     }

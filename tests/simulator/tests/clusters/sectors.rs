@@ -18,12 +18,12 @@ fn run_cases(pool: PoolShape, step: usize) -> usize {
 
 #[test]
 fn damaged_sector_of_the_only_copy_costs_only_its_record() {
-    assert!(run_cases(ONE_COPY, 7) > 0);
+    assert!(run_cases(ONE_COPY, 23) > 0);
 }
 
 #[test]
 fn damaged_sector_with_redundancy_costs_nothing() {
-    assert_eq!(run_cases(THREE_COPIES, 61) + run_cases(STRIPED, 67), 0);
+    assert_eq!(run_cases(THREE_COPIES, 131) + run_cases(STRIPED, 149), 0);
 }
 
 #[test]

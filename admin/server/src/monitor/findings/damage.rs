@@ -21,7 +21,8 @@ pub fn of_replica(machine: &str, replica: &StoppedReplica, has_quorum: bool) -> 
         _ if has_quorum => ("cause", "remedy"),
         _ => ("cause", "remedy_no_quorum"),
     };
-    let cause = sentence!(&format!("finding.replica_damaged.{cause}"), machine = machine, dir = replica.dir, why = replica.why);
+    let cause =
+        sentence!(&format!("finding.replica_damaged.{cause}"), machine = machine, dir = replica.dir, why = replica.why);
     let remedy = Sentence::new(&format!("finding.replica_damaged.{remedy}"), cause.values.clone());
     let level = if has_quorum { Level::Care } else { Level::Trouble };
     Finding { level, remedy, ..of_machine("replica_damaged", machine, cause) }

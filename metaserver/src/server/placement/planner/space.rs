@@ -80,7 +80,10 @@ impl Pool {
     fn copying_of(&self, chunk: u64, row: &ChunkRow) -> Option<ChunkJob> {
         let policy = row.redundancy.policy()?;
         let sound = row.shards.iter().filter(|shard| !shard.bad && self.space.contains_key(&shard.disk)).count();
-        if sound < policy.needed() {
+        let is_damage_dead = row.loss.as_ref().is_some_and(|loss| loss.is_harmless);
+        if sound < policy.needed()
+            && !(is_damage_dead && row.needs_damaged_shards(|disk| self.space.contains_key(&disk)))
+        {
             return None;
         }
         let may_pad = row.of_volume || self.level >= level::COMPRESSION;
