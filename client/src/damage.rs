@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use platform::worker::{Next, Problem, StepResult, Worker};
-use proto::damage::{AskDamagedChunks, AskLossUsers, ChunkLoss, Loss, NoteLoss};
+use proto::damage::{AskDamagedChunks, AskLossUsers, ChunkLoss, LOST_RANGES_MAX, Loss, NoteLoss};
 use proto::meta::ChunkEntry;
 use proto::operations::Body;
 use proto::rows::ChunkState;
@@ -45,7 +45,10 @@ pub struct DamageSurvey {
 #[boxed(?Send)]
 pub async fn survey(context: &VolumeContext, reading: Reading) -> Result<DamageSurvey, VolumeError> {
     let meta = &context.meta;
-    let DamagedChunks { losses, mut unexamined, entries } = DamagedChunks::read(context, reading).await?;
+    let feature_level = volume::level_of(meta).await?;
+    let DamagedChunks { mut losses, mut unexamined, entries } = DamagedChunks::read(context, reading).await?;
+    // All that a row will count as lost must be harmless.
+    losses.values_mut().for_each(|lost| lost.coarsen(LOST_RANGES_MAX));
     let listed = |(chunk, lost): (&u64, &RangeSet)| ChunkLoss { chunk: *chunk, ranges: lost.into() };
     let mut of_blobs = Vec::from_iter(losses.iter().map(listed));
     let users = meta.query(ask::LossUsers(AskLossUsers { losses: of_blobs.clone() })).await.map_err(unavailable)?;
@@ -55,7 +58,7 @@ pub async fn survey(context: &VolumeContext, reading: Reading) -> Result<DamageS
     if of_volumes.awaits_index {
         unexamined = Some("a volume has recent writes in a damaged chunk, and has not stored its index since".into());
     }
-    if volume::level_of(meta).await? >= level::BOUNDED_DAMAGE {
+    if feature_level >= level::BOUNDED_DAMAGE {
         for entry in &entries {
             let is_needed =
                 users.chunks_of_blobs.contains(&entry.chunk) || of_volumes.needed_chunks.contains(&entry.chunk);
@@ -73,18 +76,20 @@ pub async fn accept_loss_of_volume(context: &VolumeContext, name: &str) -> Resul
 }
 
 async fn record(meta: &MetaClient, entry: &ChunkEntry, lost: &RangeSet, is_needed: bool) -> Result<(), MetaError> {
-    let note = async |ranges: &RangeSet, is_harmless| {
-        let note = NoteLoss { chunk: entry.chunk, loss: Loss { ranges: ranges.into(), is_harmless } };
+    let note = async |ranges: &RangeSet, is_harmless, readable: &RangeSet| {
+        let loss = Loss { ranges: ranges.into(), is_harmless };
+        let note = NoteLoss { chunk: entry.chunk, loss, readable: readable.into() };
         meta.command(ChunkId(entry.chunk).partition(), Body::NoteLoss(note)).await.map(drop)
     };
     let mut all = entry.row.lost();
     let has_more = !lost.iter().all(|range| all.covers(range));
-    if has_more {
-        note(lost, false).await?;
+    if has_more || is_needed && !lost.is_empty() && !entry.row.has_harmful_loss() {
+        note(lost, false, &RangeSet::default()).await?;
         all.extend(lost.iter());
     }
     if !is_needed && (has_more || entry.row.has_harmful_loss()) {
-        note(&all, true).await?;
+        let readable = all.iter().flat_map(|range| lost.gaps(range)).collect();
+        note(&all, true, &readable).await?;
     }
     Ok(())
 }

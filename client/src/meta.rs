@@ -79,6 +79,7 @@ struct MetaClientState {
     trust: Cell<(u64, Instant)>,
     admin_addresses: RefCell<Vec<String>>,
     advice: Cell<WriteAdvice>,
+    heard_level: Cell<u64>,
     verdicts: RefCell<heartbeat::HeardVerdicts>,
     /// The cluster's redundancy, as reported in the reply to the last heartbeat.
     redundancy: Cell<Option<RedundancyRow>>,
@@ -146,6 +147,7 @@ impl MetaClient {
             trust: Cell::new((0, now)),
             admin_addresses: RefCell::default(),
             advice: Cell::default(),
+            heard_level: Cell::default(),
             verdicts: RefCell::default(),
             redundancy: Cell::default(),
             redundancy_changed: tokio::sync::Notify::new(),

@@ -28,7 +28,7 @@ pub(super) async fn record(
     let known = row.lost();
     if !lost.iter().all(|range| known.covers(range)) {
         let loss = Loss { ranges: (&lost).into(), is_harmless: false };
-        let note = Body::NoteLoss(NoteLoss { chunk: pieces.chunk.0, loss });
+        let note = Body::NoteLoss(NoteLoss { chunk: pieces.chunk.0, loss, ..NoteLoss::default() });
         meta.command(pieces.chunk.partition(), note).await.map_err(|error| error.to_string())?;
     } else if on_loss == OnLoss::GiveUp || !row.has_harmful_loss() {
         pieces.platform().cover("move gives lost bytes up");

@@ -181,6 +181,10 @@ impl ChunkReader {
         (self.0.reconstructed.get(), self.0.hedged.get())
     }
 
+    pub(crate) fn meta(&self) -> &MetaClient {
+        &self.0.meta
+    }
+
     pub fn cache(&self) -> &Cache {
         &self.0.cache
     }

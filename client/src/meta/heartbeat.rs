@@ -40,6 +40,15 @@ impl MetaClient {
         self.0.advice.get()
     }
 
+    /// The highest feature level that a leader has named to this client. The cluster may have a higher one by now.
+    pub(crate) fn heard_level(&self) -> u64 {
+        self.0.heard_level.get()
+    }
+
+    pub(crate) fn hear_level(&self, level: u64) {
+        self.0.heard_level.update(|heard| heard.max(level));
+    }
+
     /// Sets the write advice by hand, for a client that does not send heartbeats yet.
     pub fn set_advice(&self, advice: WriteAdvice) {
         self.0.advice.set(advice);
@@ -119,6 +128,7 @@ impl MetaClient {
         };
         self.0.trust.set((ack.trust, self.platform().clock().now()));
         self.0.advice.set(ack.advice);
+        self.hear_level(ack.level);
         if !ack.admin_addresses.is_empty() {
             self.0.admin_addresses.replace(std::mem::take(&mut ack.admin_addresses));
         }

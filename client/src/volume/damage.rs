@@ -57,7 +57,7 @@ pub async fn find_damage(
     let mut found = VolumeDamage::default();
     for (mut row, is_trashed) in list(meta).await?.into_iter().map(|row| (row, false)).chain(trashed) {
         let is_owner = owners.contains(&row.id);
-        if !is_owner && row.doubtful_bytes == 0 && (row.base.is_none() || owners.is_empty()) {
+        if !is_owner && !row.was_in_doubt && (row.base.is_none() || owners.is_empty()) {
             continue;
         }
         if is_owner && !is_trashed && !row.is_closed() && !row.is_in_use() {
@@ -89,7 +89,7 @@ impl VolumeDamage {
             None => None,
         };
         let mut indexes = vec![(None, base.map_or_else(|| row.root.clone(), |base| base.root), row.size)];
-        let kept = snapshots(&context.meta, row.id()).await?.into_iter().filter(|one| one.ready && !one.hidden);
+        let kept = snapshots(&context.meta, row.id()).await?.into_iter().filter(|one| one.is_restorable());
         indexes.extend(kept.map(|snapshot| (Some(snapshot.name), snapshot.root, snapshot.size)));
         for (snapshot, root, size) in indexes {
             let ranges = RangeSet::from_iter(self.damage_of_root(context, &root, losses).await?.within(0..size));
@@ -171,7 +171,7 @@ async fn lost_ranges(map: &Mapped, losses: &Losses, needed: &mut BTreeSet<u64>) 
 /// Fails with `Busy` if the volume has an owner.
 #[boxed(?Send)]
 pub async fn accept_loss(context: &VolumeContext, name: &str, losses: &Losses) -> Result<RangeSet, VolumeError> {
-    let volume = Volume::attach_idle(context, name).await?;
+    let volume = Volume::attach_damaged(context, name).await?;
     let accepted = volume.give_up(losses).await;
     let detached = volume.detach().await;
     let accepted = accepted?;

@@ -75,7 +75,9 @@ impl Volume {
             let (kind, data) = match resolution {
                 Resolution::Clear => (EntryKind::Clear, Bytes::new()),
                 Resolution::Edge(bytes) => (EntryKind::Write, bytes),
-                Resolution::AsBefore if self.0.map.lookup(start, len).await?.iter().all(|piece| piece.at.is_none()) => {
+                Resolution::AsBefore
+                    if self.0.map.allocation(start, len).await?.iter().all(|piece| piece.at.is_none()) =>
+                {
                     (EntryKind::Clear, Bytes::new())
                 }
                 Resolution::AsBefore => {

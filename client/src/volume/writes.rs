@@ -101,7 +101,8 @@ impl Volume {
         let this = self.clone();
         let entries = changes.iter().map(|change| change.entry).collect();
         let data = changes.iter().map(|change| change.data.clone()).collect();
-        let record = self.0.journal.record_of_changes(sequence, self.0.queue.acknowledged(), entries, data);
+        let acknowledged = self.0.queue.acknowledged(self.0.checkpointer.saved().unwrap_or(0));
+        let record = self.0.journal.record_of_changes(sequence, acknowledged, entries, data);
         self.0.platform.tasks().spawn(async move {
             let result = this.0.journal.append(record).await.map_err(|error| {
                 let stop_reason = this.ended();

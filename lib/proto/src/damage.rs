@@ -30,7 +30,7 @@ impl From<&RangeSet> for Ranges {
 pub struct Loss {
     #[prost(message, required, tag = "1")]
     pub ranges: Ranges,
-    /// No object, file or volume needs them any more, or they can be read again.
+    /// No object, file or volume needs them any more.
     #[prost(bool, tag = "2")]
     pub is_harmless: bool,
 }
@@ -42,6 +42,9 @@ pub struct NoteLoss {
     pub chunk: u64,
     #[prost(message, required, tag = "2")]
     pub loss: Loss,
+    /// With a harmless loss: those of its ranges that have been read again. The row forgets them.
+    #[prost(message, required, tag = "3")]
+    pub readable: Ranges,
 }
 
 /// What a move does about bytes that no shard has.

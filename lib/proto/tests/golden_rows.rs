@@ -307,6 +307,7 @@ fn golden_bytes_of_volume_rows() {
 #[test]
 fn golden_bytes_of_snapshot_rows() {
     let snapshot = SnapshotRow {
+        doubtful_bytes: 0,
         aliases: Vec::new(),
         number: 1,
         name: "s".into(),

@@ -23,11 +23,13 @@ pub(super) fn note(txn: &mut Txn<'_>, body: &NoteLoss) -> Applied {
     let noted = RangeSet::from_iter(body.loss.ranges.set().within(0..row.logical_len()));
     let mut lost = row.lost();
     if body.loss.is_harmless {
-        let Some(loss) = row.loss.as_mut().filter(|_| lost.iter().all(|range| noted.covers(range))) else {
+        if !lost.iter().all(|range| noted.covers(range)) {
             return Ok(());
-        };
-        loss.is_harmless = true;
-    } else if !noted.iter().all(|range| lost.covers(range)) {
+        }
+        body.readable.set().iter().for_each(|range| lost.remove(range));
+        lost.coarsen(LOST_RANGES_MAX);
+        row.loss = (!lost.is_empty()).then(|| Box::new(Loss { ranges: (&lost).into(), is_harmless: true }));
+    } else if !noted.is_empty() {
         lost.extend(noted.iter());
         lost.coarsen(LOST_RANGES_MAX);
         row.loss = Some(Box::new(Loss { ranges: (&lost).into(), is_harmless: false }));

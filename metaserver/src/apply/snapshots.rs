@@ -138,6 +138,7 @@ pub(super) fn freeze(
         held: None,
         pin: if name.is_empty() { Pin::Sending } else { Pin::Unpinned }.into(),
         backups: 0,
+        doubtful_bytes: if ready { row.doubtful_bytes } else { 0 },
         aliases: Vec::new(),
     };
     txn.put(keys::snapshot(row.id(), snapshot.number), &snapshot);
@@ -194,6 +195,7 @@ pub(super) fn checkpointed(
             snapshot.ready_tick = now;
             snapshot.root = body.root.clone();
             snapshot.used = body.used;
+            snapshot.doubtful_bytes = if env.level >= level::BOUNDED_DAMAGE { body.doubtful_bytes } else { 0 };
             snapshot.is_alone = body.is_alone && env.level >= level::FLATTEN;
             txn.put(keys::snapshot(row.id(), snapshot.number), &*snapshot);
         }
@@ -363,6 +365,8 @@ pub(super) fn make_clone(
         id,
         created_ms: env.now_ms,
         used: snapshot.used,
+        doubtful_bytes: snapshot.doubtful_bytes,
+        was_in_doubt: snapshot.doubtful_bytes > 0,
         base: Some(Base { volume: parent.id, snapshot: snapshot.number, name }),
         encryption: parent.encryption.clone(),
         stays_plain: parent.stays_plain,
@@ -442,8 +446,7 @@ pub(super) fn return_to(txn: &mut Txn<'_>, env: &Env, row: &mut VolumeRow, snaps
     row.resumable_epoch = None;
     row.root = snapshot.root.clone();
     row.used = snapshot.used;
-    // Blocks that the snapshot holds in doubt are counted again by the next checkpoint.
-    row.doubtful_bytes = 0;
+    row.doubtful_bytes = snapshot.doubtful_bytes;
     row.is_alone = snapshot.is_alone;
     row.size = snapshot.size;
     save(txn, env, row);

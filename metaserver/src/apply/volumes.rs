@@ -376,6 +376,7 @@ pub(super) fn checkpoint(txn: &mut Txn<'_>, env: &Env, body: &Checkpoint) -> App
     row.used = body.used;
     if env.level >= level::BOUNDED_DAMAGE {
         row.doubtful_bytes = body.doubtful_bytes;
+        row.was_in_doubt |= body.doubtful_bytes > 0;
     }
     row.from_order = body.from_order;
     if row.base.is_some() && env.level >= level::FLATTEN {

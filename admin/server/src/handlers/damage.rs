@@ -127,6 +127,7 @@ fn describe_volume(volume: &DamagedVolume, names: &DamagedNames, site: &SecondSi
     let DamagedVolume { name, is_trashed, .. } = volume;
     let data = DamagedData { in_trash: *is_trashed, ranges: describe_ranges(&volume.ranges), ..DamagedData::default() };
     if let Some(snapshot) = &volume.snapshot {
+        let snapshot = if snapshot.is_empty() { "(history of the second site)" } else { snapshot };
         return DamagedData { kind: DamagedKind::VolumeSnapshot, name: format!("{name}@{snapshot}"), ..data };
     }
     let is_own = |entry: &&DamagedEntry| entry.kind() == stored::DamagedKind::Volume && entry.dataset == volume.id.0;

@@ -74,7 +74,9 @@ pub(super) async fn recover(
             start.deleted.insert(shard.placement);
         }
     }
-    let next_sequence = fillers.next_sequence;
+    // A slot that was not searched may hold a later record of a torn write. Its number must lose against any that is given out now.
+    let named_count = if let Source::Journal { named_slots, .. } = &start.source { named_slots.len() } else { 0 };
+    let next_sequence = fillers.next_sequence.max(sequence_min + named_count as u64);
     Ok(Recovered { used: slots_of(&shards).await, shards, next_sequence, orphans, with_holes })
 }
 

@@ -37,11 +37,9 @@ fn fenced_after_rot_in(slot: u64, at: u64) -> (u64, bool) {
 }
 
 #[test]
-fn shard_whose_middle_slot_is_missing_is_cut_there() {
-    for at in [9, 60] {
-        let (len, cut) = fenced_after_rot_in(1, at);
-        assert!(cut, "rot at {at} of the slot's headers");
-        assert!(len < SLOT, "rot at {at}: {len} bytes without slot 1");
+fn slot_without_a_header_is_rot_if_a_later_slot_vouches_for_it() {
+    for (slot, at) in [(0, 9), (0, 20), (0, 60), (1, 9), (1, 60)] {
+        assert_eq!(fenced_after_rot_in(slot, at), (2_500_000, true), "rot at {at} of the headers of slot {slot}");
     }
     // A corrupt table or payload below a later record's durable mark does not shorten the shard. The read reports it instead.
     for at in [128 + 5, 4096 + 77] {
@@ -50,12 +48,63 @@ fn shard_whose_middle_slot_is_missing_is_cut_there() {
 }
 
 #[test]
-fn shard_whose_first_or_last_slot_is_orphaned_is_cut() {
+fn shard_whose_last_slot_is_orphaned_is_cut() {
     for at in [9, 20, 60] {
-        assert_eq!(fenced_after_rot_in(0, at), (0, true), "rot at {at} of the first slot's headers");
         let (len, cut) = fenced_after_rot_in(2, at);
         assert!(cut && len < 2 * SLOT, "rot at {at} of the last slot's headers: {len}, cut: {cut}");
     }
+}
+
+#[test]
+fn first_block_of_a_new_slot_costs_only_its_record_whatever_it_reads_as() {
+    for slot in 0..3 {
+        for harm in 0..3 {
+            simulated(move |sim| async move {
+                let platform = sim.node();
+                let store = open(&platform).await;
+                for step in 0..25 {
+                    append(&platform, &store, 1, 1, step * 100_000, &pattern(step, 100_000)).await.expect("append");
+                }
+                let records = store.records(target(1).placement);
+                let first_of = |slot| records.iter().find(|(position, _)| position / SLOT == slot).expect("a record").0;
+                let file = "data".to_owned();
+                let offset = first_of(slot);
+                sim.crash();
+                sim.fault(match harm {
+                    0 => DiskFault::ZeroSector { file, offset },
+                    1 => DiskFault::BadSector { file, offset },
+                    _ => DiskFault::Misdirect { file, from: first_of((slot + 1) % 3), to: offset },
+                });
+                let store = open(&sim.node()).await;
+                let mut failed_count = 0;
+                for step in 0..25 {
+                    match store.read(target(1), step * 100_000, 100_000).await {
+                        Ok(read) => assert_eq!(read, pattern(step, 100_000)),
+                        Err(error) => {
+                            assert!(matches!(error, StoreError::Rot { .. }), "slot {slot}, harm {harm}: {error}");
+                            failed_count += 1;
+                        }
+                    }
+                }
+                assert_eq!(failed_count, 1, "slot {slot}, harm {harm}");
+            });
+        }
+    }
+}
+
+#[test]
+fn bad_sector_behind_the_last_append_costs_nothing() {
+    simulated(|sim| async move {
+        let platform = sim.node();
+        let store = open(&platform).await;
+        append(&platform, &store, 1, 1, 0, &pattern(1, 8192)).await.expect("append");
+        let (position, _) = store.records(target(1).placement)[0];
+        sim.crash();
+        sim.fault(DiskFault::BadSector { file: "data".into(), offset: position + 3 * 4096 });
+        let store = open(&sim.node()).await;
+        assert_eq!(store.read(target(1), 0, 8192).await.expect("read"), pattern(1, 8192));
+        assert_eq!(store.fence(target(1), Epoch(2), RequestId(1)).await.expect("fence").len, 8192);
+    });
 }
 
 #[test]
@@ -289,7 +338,7 @@ fn rot_in_the_last_record_costs_only_its_block() {
                 let intact = (1 + rotten as usize) * 4096;
                 assert_eq!(store.read(target(1), 0, intact).await.expect("read across the cut"), bytes[..intact]);
                 let beyond = store.read(target(1), bytes.len() as u64 - 1, 2).await;
-                assert!(matches!(beyond, Err(StoreError::Beyond { len: 4096 })));
+                assert!(matches!(beyond, Err(StoreError::Beyond { len }) if len == bytes.len() as u64));
                 let state = store.fence(target(1), Epoch(epoch), RequestId(1)).await.expect("fence");
                 assert_eq!((state.len, state.cut), (4096, true), "a seal must not count on the record");
             }

@@ -24,7 +24,9 @@ use crate::meta::MetaClient;
 
 pub(crate) async fn level_of(meta: &MetaClient) -> Result<u64, VolumeError> {
     let cluster = meta.query(ask::Cluster).await.map_err(meta_error)?;
-    Ok(cluster.map_or(0, |row| row.feature_level))
+    let level = cluster.map_or(0, |row| row.feature_level);
+    meta.hear_level(level);
+    Ok(level)
 }
 
 /// What a new volume may have beside its size and redundancy.

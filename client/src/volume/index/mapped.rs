@@ -223,18 +223,23 @@ impl Mapped {
             }
             Err(error) => return Err(VolumeError::Unavailable(error.to_string())),
         };
-        install(&mut self.index.borrow_mut(), row, page)
+        install(&self.reader, &mut self.index.borrow_mut(), row, page)
     }
 }
 
 /// Takes what [`stored::read_page`] has found.
 pub(crate) fn install(
+    reader: &ChunkReader,
     index: &mut Index,
     row: &PageRow,
     page: Option<Result<IndexPage, String>>,
 ) -> Result<(), VolumeError> {
     match page.transpose().map_err(VolumeError::Damaged)? {
         Some(page) => index.install(row, &page).map_err(|error| VolumeError::Damaged(error.to_string())),
+        // An older program would read the range of a page that was dropped as zeros.
+        None if reader.meta().heard_level() < proto::level::BOUNDED_DAMAGE => {
+            Err(VolumeError::Damaged(format!("page {} of the index is damaged in every shard", row.page)))
+        }
         None => {
             index.lose_page(row);
             Ok(())

@@ -166,13 +166,13 @@ impl Volume {
     async fn append_index(&self, data: Vec<Bytes>) -> Result<(u64, u64), VolumeError> {
         let journal = &self.0.journal;
         let append = async |moved_from| {
-            let sequence = if journal.vouches { self.0.queue.last_given() } else { 0 };
+            let sequence = if journal.vouches() { self.0.queue.last_given() } else { 0 };
             let record =
                 Record { kind: record_kind::INDEX, sequence, moved_from, data: data.clone(), ..Record::default() };
             journal.append(record).await
         };
         let (mut chunk, mut offset) = append(0).await?;
-        for _ in 0..if journal.repeats { SPARE_TRIES } else { 0 } {
+        for _ in 0..if journal.repeats() { SPARE_TRIES } else { 0 } {
             let spare = append(spare_mark(chunk, offset)).await?;
             if spare.0 == chunk {
                 break;

@@ -22,6 +22,8 @@ pub(crate) struct JournalScan {
     pub records: BTreeMap<u64, (u64, StoredRecord)>,
     /// The highest sequence number that any record shows to have been given out.
     last_given: u64,
+    /// The number and the epoch of the last record of changes that the index has.
+    last_indexed: Option<(u64, u64)>,
     has_lost_heads: bool,
     /// No record behind a lost head bounds its sequence number.
     has_lost_end: bool,
@@ -68,6 +70,9 @@ impl JournalScan {
             let Some(record) = record else { return Ok(()) };
             self.has_lost_end &= record.head.sequence == 0;
             self.last_given = self.last_given.max(record.head.sequence);
+            if record.head.kind == record_kind::CHANGES && record.head.sequence <= row.sequence {
+                self.last_indexed = self.last_indexed.max(Some((record.head.sequence, record.head.epoch)));
+            }
             if record.head.kind != record_kind::INDEX && record.head.sequence > row.sequence {
                 self.records.insert(record.head.sequence, (chunk, record));
             }
@@ -82,11 +87,11 @@ impl JournalScan {
     /// The records up to `indexed` are in the index, and those up to `frozen` are in a snapshot.
     pub(crate) fn doubts(&self, indexed: u64, frozen: u64) -> DoubtfulRanges {
         let mut doubts = DoubtfulRanges::new();
-        let mut before: Option<&StoredRecord> = None;
+        let mut epoch_before = self.last_indexed.map(|(_, epoch)| epoch);
         let mut expected = indexed + 1;
         for (number, (_, record)) in &self.records {
             if *number > expected {
-                let is_of_one_owner = before.is_some_and(|before| before.head.epoch == record.head.epoch);
+                let is_of_one_owner = epoch_before == Some(record.head.epoch);
                 // Of another owner's records nothing is known. This one's begin with the first that repeats no ranges.
                 let first_own =
                     if is_of_one_owner { Some(expected) } else { record.earlier.as_ref().map(|_| number - 1) };
@@ -98,7 +103,7 @@ impl JournalScan {
                     doubts.extend([(expected, ranges.clone()), (number - 1, ranges)]);
                 }
             }
-            before = Some(record);
+            epoch_before = Some(record.head.epoch);
             expected = number + 1;
         }
         let last_given = self.last_given.max(frozen);
@@ -167,6 +172,8 @@ mod tests {
         assert_eq!(scan(&[(11, 1, 1), (13, 1, 2), (14, 1, 2)], &[]).doubts(10, 0), only(12, 12..13));
         assert_eq!(scan(&[(11, 1, 1), (13, 1, 2), (14, 2, 1), (15, 2, 1)], &[14]).doubts(10, 0), DoubtfulRanges::new());
         assert_eq!(scan(&[(13, 2, 1)], &[13]).doubts(10, 0), DoubtfulRanges::new());
+        let behind_index = JournalScan { last_indexed: Some((10, 2)), ..scan(&[(12, 2, 1)], &[12]) };
+        assert_eq!(behind_index.doubts(10, 0)[&11], [EVERYTHING]);
         assert_eq!(scan(&[(11, 1, 1), (14, 1, 1)], &[]).doubts(10, 0)[&12], [EVERYTHING]);
     }
 

@@ -20,7 +20,7 @@ use proto::operations::Body;
 use proto::query::AskChunks;
 use proto::refusal::Refusal;
 use proto::rows::ChunkRow;
-use proto::rows::ChunkState;
+use proto::rows::{ChunkState, ExtentRow};
 use proto::volume::{AttachVolume, SnapshotRow, VolumeRow};
 use proto::volume_index::PageRow;
 use types::ids::ChunkId;
@@ -40,7 +40,7 @@ use crate::volume::ids::Ownership;
 use crate::volume::index::{Index, Moment, mapped, stored};
 use crate::volume::maintenance::Maintenance;
 use crate::volume::records::StoredRecord;
-use crate::volume::snapshots::{read_root, ready};
+use crate::volume::snapshots::{read_root, read_root_unless_lost, ready};
 use crate::volume::write_path::journal::{ChunkOrders, Journal};
 use crate::volume::writes::apply_record;
 
@@ -56,6 +56,8 @@ const SEALS_AT_ONCE: usize = 128;
 pub struct AttachOptions {
     /// Take over even from a live owner.
     pub force: bool,
+    /// If the root of the index is lost, begin with an empty one. That frees all the volume's chunks.
+    pub gives_up_lost_index: bool,
     /// Attach only if the volume has had no other owner since this ownership.
     pub since: Option<Ownership>,
     /// Attach only for maintenance, and only if the volume is detached. Any client may take it over.
@@ -76,6 +78,7 @@ impl Default for AttachOptions {
         let config = MaintenanceConfig::default();
         AttachOptions {
             force: false,
+            gives_up_lost_index: false,
             since: None,
             for_maintenance: false,
             for_mirror: false,
@@ -111,6 +114,21 @@ impl Volume {
             return Err(VolumeError::Busy(format!("volume {name} is attached here")));
         }
         Volume::attach(context, name, false, None).await
+    }
+
+    /// Like [`Volume::attach_idle`], for an operator who gives up what is damaged. So it also opens a volume whose index is lost.
+    pub(crate) async fn attach_damaged(context: &VolumeContext, name: &str) -> Result<Volume, VolumeError> {
+        match Volume::attach_idle(context, name).await {
+            Err(VolumeError::Damaged(_)) => {
+                Volume::attach_as(
+                    context,
+                    name,
+                    AttachOptions { gives_up_lost_index: true, ..AttachOptions::default() },
+                )
+                .await
+            }
+            attached => attached,
+        }
     }
 
     /// Seals a volume's journal, stores its index and leaves it detached. An owner that has vanished can go on afterwards.
@@ -201,14 +219,16 @@ async fn recover(
     let ends: BTreeMap<u64, SealedChunk> = sealed.iter().map(|entry| (entry.chunk, end_of(&entry.row))).collect();
     reader.learn(sealed);
     meta.platform().cover("volume journal is sealed");
+    let feature_level = level_of(meta).await?;
+    let gives_up = options.gives_up_lost_index && feature_level >= level::BOUNDED_DAMAGE;
     let mut index = match row.base_to_read() {
         Some(base) => {
             let gone = || VolumeError::Damaged(format!("{}, of which it was cloned, is gone", base.name));
             let snapshot = snapshot_numbered(meta, base.volume(), base.snapshot).await?.ok_or_else(gone)?;
             let snapshot = ready(context, base.volume(), snapshot).await?;
-            read_root(reader, &snapshot.root).await?
+            first_index(reader, &snapshot.root, row.size, gives_up).await?
         }
-        None => read_root(reader, &row.root).await?,
+        None => first_index(reader, &row.root, row.size, gives_up).await?,
     };
     let unsaved: Vec<SnapshotRow> =
         snapshots(meta, row.id()).await?.into_iter().filter(|snapshot| !snapshot.ready).collect();
@@ -220,7 +240,6 @@ async fn recover(
     let mut highest = scan.records.last_key_value().map_or(0, |(number, _)| *number);
     let mut has_gap = highest > row.sequence + scan.records.len() as u64;
     cut_at_gap(&mut scan.records, row.sequence, |(chunk, _)| orders.borrow()[chunk] < row.cut_below_order);
-    let feature_level = level_of(meta).await?;
     let is_all_indexed = before.is_closed() && row.epoch == before.epoch + 1;
     let frozen = unsaved.iter().map(|snapshot| snapshot.sequence).max().unwrap_or(0);
     let doubts = if is_all_indexed { DoubtfulRanges::new() } else { scan.doubts(row.sequence, frozen) };
@@ -251,8 +270,7 @@ async fn recover(
     if was_other && waited < LEASE_OVER {
         clock.sleep(LEASE_OVER - waited).await;
     }
-    let journal =
-        Journal::new(context, &row, Rc::clone(&orders), Rc::clone(&stop_reason), config.chunk_len, feature_level);
+    let journal = Journal::new(context, &row, Rc::clone(&orders), Rc::clone(&stop_reason), config.chunk_len);
     let found = RecoveredState {
         since,
         index,
@@ -269,6 +287,21 @@ async fn recover(
     }
     meta.platform().spawn_worker(RowWatcher::new(&volume)).detach();
     Ok(volume)
+}
+
+/// With `gives_up`, an index whose root is lost is replaced by an empty one that is wholly in doubt.
+async fn first_index(
+    reader: &ChunkReader,
+    root: &[ExtentRow],
+    size: u64,
+    gives_up: bool,
+) -> Result<Index, VolumeError> {
+    if gives_up && read_root_unless_lost(reader, root).await?.is_none() {
+        let mut index = read_root(reader, &[]).await?;
+        index.doubt(0..size);
+        return Ok(index);
+    }
+    read_root(reader, root).await
 }
 
 /// Returns the volume's row after and before the attach, when the command was sent, and the cipher. The key is fetched
@@ -400,7 +433,7 @@ async fn replay(
     let absent: Vec<PageRow> = absent.into_values().collect();
     for some in absent.chunks(PAGES_AT_ONCE) {
         let pages = try_join_all(some.iter().map(|row| stored::read_page(reader, row))).await.map_err(read_error)?;
-        some.iter().zip(pages).try_for_each(|(row, page)| mapped::install(index, row, page))?;
+        some.iter().zip(pages).try_for_each(|(row, page)| mapped::install(reader, index, row, page))?;
     }
     let mut sequence = row.sequence;
     let mut moments: Vec<u64> = snapshots.iter().map(|snapshot| snapshot.sequence).collect();

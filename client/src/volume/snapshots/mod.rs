@@ -213,7 +213,7 @@ pub async fn roll_back(context: &VolumeContext, name: &str, snapshot: &str) -> R
     if snapshot_named(meta, &row, snapshot).await?.is_none() {
         return Err(VolumeError::NotFound(format!("there is no snapshot {name}@{snapshot}")));
     }
-    let volume = Volume::attach_idle(context, name).await?;
+    let volume = Volume::attach_damaged(context, name).await?;
     let rolled_back = volume.become_snapshot(snapshot).await;
     // After other errors the command may have been applied, and this owner's index would be the wrong one.
     if matches!(rolled_back, Err(VolumeError::OverQuota(_))) {

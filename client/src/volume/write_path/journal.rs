@@ -19,6 +19,7 @@ use types::ids::{Partition, VolumeId};
 use types::redundancy::{ChunkPolicy, Redundancy};
 
 use crate::chunk::writer::{ChunkWriter, Pin as ChunkPin, RegistrationHook, WriteError};
+use crate::meta::MetaClient;
 use crate::volume::context::VolumeContext;
 use crate::volume::convert::note_fenced;
 use crate::volume::counts::Counts;
@@ -46,10 +47,8 @@ pub(crate) struct Journal {
     /// The chunk that took the last moved data.
     last_moved: Cell<Option<u64>>,
     pub counts: Cell<Counts>,
-    /// The feature level lets records say which others were acknowledged or begun before them.
-    pub vouches: bool,
-    /// The volume has no redundancy. So each record repeats the ranges of the one before, and the index is written twice.
-    pub repeats: bool,
+    meta: MetaClient,
+    has_one_copy: bool,
     /// The entries of the last record of changes.
     last_entries: RefCell<Vec<Entry>>,
 }
@@ -61,7 +60,6 @@ impl Journal {
         orders: ChunkOrders,
         stop_reason: StopReason,
         chunk_len: u64,
-        feature_level: u64,
     ) -> Journal {
         let VolumeContext { meta, shards, reader, .. } = context;
         let volume = row.id();
@@ -101,10 +99,9 @@ impl Journal {
         // Records of encrypted volumes hold whole blocks.
         let record_max = RECORD_MAX.min((chunk_len / 2) as usize) / BLOCK as usize * BLOCK as usize;
         let writer = ChunkWriter::with_registration(meta.clone(), shards.clone(), register, chunk_len);
-        let vouches = feature_level >= level::BOUNDED_DAMAGE;
         Journal {
-            vouches,
-            repeats: vouches && policy.parity() == 0,
+            meta: meta.clone(),
+            has_one_copy: policy.parity() == 0,
             last_entries: RefCell::default(),
             writer,
             partition,
@@ -129,6 +126,16 @@ impl Journal {
         self.record_max
     }
 
+    /// Whether the feature level lets records say which others were acknowledged or begun before them.
+    pub(crate) fn vouches(&self) -> bool {
+        self.meta.heard_level() >= level::BOUNDED_DAMAGE
+    }
+
+    /// Whether each record repeats the ranges of the one before, and the index is written twice.
+    pub(crate) fn repeats(&self) -> bool {
+        self.has_one_copy && self.vouches()
+    }
+
     /// The next record of changes. It must be called in the order of their sequence numbers. All of this owner's records up to
     /// `acknowledged` have been.
     pub(crate) fn record_of_changes(
@@ -138,11 +145,11 @@ impl Journal {
         entries: Vec<Entry>,
         data: Vec<Bytes>,
     ) -> Record {
-        let mut earlier = if self.repeats { self.last_entries.replace(entries.clone()) } else { Vec::new() };
-        if entries.len() + earlier.len() > ENTRIES_MAX {
+        let mut earlier = if self.has_one_copy { self.last_entries.replace(entries.clone()) } else { Vec::new() };
+        if !self.repeats() || entries.len() + earlier.len() > ENTRIES_MAX {
             earlier.clear();
         }
-        let distance = acknowledged.filter(|_| self.vouches).and_then(|number| u8::try_from(sequence - number).ok());
+        let distance = acknowledged.filter(|_| self.vouches()).and_then(|number| u8::try_from(sequence - number).ok());
         let settled_distance = distance.unwrap_or(0);
         Record { kind: record_kind::CHANGES, sequence, moved_from: 0, entries, earlier, settled_distance, data }
     }

@@ -102,9 +102,10 @@ impl WriteQueue {
         self.applied.get()
     }
 
-    /// The record up to which all of this owner's have been acknowledged; `None` once one has failed.
-    pub(crate) fn acknowledged(&self) -> Option<u64> {
-        (self.failed.get() == 0).then_some(self.applied.get())
+    /// The record up to which all of this owner's have been acknowledged, apart from those up to `saved`, which no replay
+    /// reads. `None` if a later one has failed.
+    pub(crate) fn acknowledged(&self, saved: u64) -> Option<u64> {
+        (self.failed.get() <= saved).then_some(self.applied.get())
     }
 
     /// The sequence number given out last.

@@ -50,7 +50,6 @@ mod tests {
     use super::{algorithm, replace_bbr, set_algorithm};
 
     #[test]
-    #[expect(clippy::disallowed_types, reason = "the test looks at a real socket")]
     fn only_bbr_is_replaced() {
         let socket = std::net::TcpListener::bind("127.0.0.1:0").expect("a socket");
         set_algorithm(&socket, b"reno").expect("every kernel has it");

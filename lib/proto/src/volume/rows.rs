@@ -153,6 +153,9 @@ pub struct VolumeRow {
     /// The bytes that the index of `root` holds in doubt. Since feature level 38.
     #[prost(uint64, tag = "47")]
     pub doubtful_bytes: u64,
+    /// It has had bytes in doubt, so its snapshots may have some. Since feature level 38.
+    #[prost(bool, tag = "48")]
+    pub was_in_doubt: bool,
 }
 
 /// What a provisioner keeps with a volume, so that it needs no state of its own.
@@ -361,6 +364,9 @@ pub struct SnapshotRow {
     /// Its numbers at the other site. Since feature level 32.
     #[prost(message, repeated, tag = "18")]
     pub aliases: Vec<Alias>,
+    /// See [`VolumeRow::doubtful_bytes`].
+    #[prost(uint64, tag = "19")]
+    pub doubtful_bytes: u64,
 }
 
 /// What a mirror needs a snapshot for.
@@ -386,6 +392,11 @@ pub struct Held {
 }
 
 impl SnapshotRow {
+    /// Whether a user or a second site can return the volume to it.
+    pub fn is_restorable(&self) -> bool {
+        self.ready && (!self.hidden || self.pin() == Pin::History)
+    }
+
     /// It has never had a name, and counts against no limit or quota.
     pub fn is_internal(&self) -> bool {
         self.name.is_empty()

@@ -11,7 +11,7 @@ use platform::clock::Instant;
 use proto::keys::{self, table};
 use proto::rows::{BucketKind, ChunkRow, ChunkState};
 use proto::space::DataSize;
-use proto::volume::{VolumeChunkRow, VolumeRow};
+use proto::volume::{SnapshotRow, VolumeChunkRow, VolumeRow};
 use types::ids::{ChunkId, VolumeId};
 use types::redundancy::Redundancy;
 
@@ -168,7 +168,10 @@ impl Counter {
             .flatten();
         let live = match row {
             Some(row) => {
-                holders.doubtful_volumes += u64::from(row.doubtful_bytes > 0);
+                let is_doubtful = |one: &SnapshotRow| Ok(one.doubtful_bytes > 0 && one.is_restorable());
+                let has_doubt = row.doubtful_bytes > 0
+                    || row.was_in_doubt && !txn.find(&keys::snapshots(volume), 1, is_doubtful)?.is_empty();
+                holders.doubtful_volumes += u64::from(has_doubt);
                 let is_unwritten_clone = row.base_to_read().is_some();
                 let used = if is_unwritten_clone { 0 } else { row.used.saturating_sub(row.borrowed) };
                 let in_open = used.saturating_sub(current.logical);

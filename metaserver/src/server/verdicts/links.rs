@@ -64,11 +64,12 @@ struct RoundTrip {
 }
 
 impl RoundTrip {
-    /// Whether another echo shows that this one has not waited for its sender's own link. That echo must be much quicker, and
-    /// also quicker than the link's traffic: on a full link, a connection that loses packets is several times slower than the others.
+    /// Whether another echo shows that this one has not waited for its sender's own link. That echo must be much quicker. It
+    /// must be quicker still if the link may be full, because there a connection that loses packets is several times slower than others.
     fn is_outrun(self, echo_bytes: u32, sender: Load) -> bool {
         let carried_bytes = sender.link_bytes_per_s.saturating_mul(self.quickest_us) / 1_000_000;
-        self.quickest_us <= self.time_us / SLOW_FACTOR && carried_bytes < echo_bytes.into()
+        let factor = if carried_bytes < echo_bytes.into() { SLOW_FACTOR } else { SLOW_FACTOR * SLOW_FACTOR };
+        self.quickest_us <= self.time_us / factor
     }
 }
 
