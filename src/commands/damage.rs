@@ -88,7 +88,7 @@ fn kind(kind: DamagedKind) -> &'static str {
         DamagedKind::OldVersion => "old version",
         DamagedKind::Upload => "upload",
         DamagedKind::File => "file",
-        DamagedKind::BucketSnapshots => "in snapshots of",
+        DamagedKind::BucketSnapshot => "bucket snapshot",
         DamagedKind::Volume => "volume",
         DamagedKind::VolumeSnapshot => "volume snapshot",
     }
@@ -107,7 +107,10 @@ fn ranges(ranges: &[ByteRange]) -> String {
 }
 
 fn copies(one: &DamagedData) -> String {
-    let backups = one.backups.iter().map(|backup| format!("backup {} of {}", backup.remote, iso8601(backup.taken_ms)));
+    let backups = one.backups.iter().map(|backup| {
+        let doubt = if backup.incomplete { " (incomplete; only if an earlier one had it)" } else { "" };
+        format!("backup {} of {}{doubt}", backup.remote, iso8601(backup.taken_ms))
+    });
     let replicas = one.replicas.iter().map(|remote| format!("replica {remote}"));
     let all = Vec::from_iter(backups.chain(replicas).chain(one.second_site.iter().map(|site| format!("site {site}"))));
     if all.is_empty() { "no known copy".to_owned() } else { all.join(", ") }
@@ -121,7 +124,7 @@ fn next_steps(report: &DamageReport) -> Vec<Sentence> {
             "cli.damage_objects",
         ),
         (has(&[DamagedKind::Volume]), "cli.damage_volumes"),
-        (has(&[DamagedKind::BucketSnapshots, DamagedKind::VolumeSnapshot]), "cli.damage_snapshots"),
+        (has(&[DamagedKind::BucketSnapshot, DamagedKind::VolumeSnapshot]), "cli.damage_snapshots"),
         (report.damaged.iter().any(|one| one.in_trash), "cli.damage_trash"),
     ];
     steps.into_iter().filter(|(applies, _)| *applies).map(|(_, code)| sentence!(code)).collect()

@@ -38,8 +38,8 @@ pub enum DamagedKind {
     Upload,
     /// A file of a tree.
     File,
-    /// Data that only the snapshots of a bucket or tree have, or a file that is deleted but still open.
-    BucketSnapshots,
+    /// A snapshot of a bucket or tree. If none is named: one that Bixi keeps for a copy, or a file that is deleted but open.
+    BucketSnapshot,
     /// A volume.
     Volume,
     /// A snapshot of a volume.
@@ -52,7 +52,7 @@ pub enum DamagedKind {
 pub struct DamagedData {
     /// What it is.
     pub kind: DamagedKind,
-    /// `BUCKET/KEY`, `TREE/PATH`, `BUCKET`, `VOLUME` or `VOLUME@SNAPSHOT`.
+    /// `BUCKET/KEY`, `TREE/PATH`, `BUCKET@SNAPSHOT`, `VOLUME` or `VOLUME@SNAPSHOT`.
     pub name: String,
     /// For an object in a bucket that has versions.
     pub version_id: Option<String>,
@@ -86,6 +86,8 @@ pub struct LastBackup {
     pub remote: String,
     /// When it was taken, Unix milliseconds.
     pub taken_ms: u64,
+    /// It has left out data that could not be read. It has this data only if an earlier backup had it.
+    pub incomplete: bool,
 }
 
 /// Makes all of a detached volume readable again. Blocks whose bytes are lost become zeros, and those that a lost record may have

@@ -153,6 +153,9 @@ pub struct DamagedEntry {
     /// The remotes to which this version has been replicated.
     #[prost(string, repeated, tag = "10")]
     pub replicas: Vec<String>,
+    /// For [`DamagedKind::Kept`]: the snapshot, if it is a user's.
+    #[prost(string, tag = "11")]
+    pub snapshot: String,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -161,4 +164,6 @@ pub struct LastBackup {
     pub remote: String,
     #[prost(uint64, tag = "2")]
     pub taken_ms: u64,
+    #[prost(bool, tag = "3")]
+    pub is_incomplete: bool,
 }

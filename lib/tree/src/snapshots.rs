@@ -57,6 +57,11 @@ pub(crate) fn all_internal(tree: &Tree<'_>) -> Result<Vec<SnapshotRow>> {
     Ok(tree.first(&[keys::INTERNAL_SNAPSHOT], usize::MAX)?.into_iter().map(|found| found.row).collect())
 }
 
+/// The ticks of the snapshots that see this old row.
+pub fn ticks_seeing(old_key: &[u8], value: &[u8]) -> std::ops::Range<u64> {
+    store::since(value).into()..keys::parse_old(old_key).1
+}
+
 /// The users' snapshots, oldest first.
 pub fn all(tree: &Tree<'_>) -> Result<Vec<SnapshotRow>> {
     Ok(tree.first(&[keys::SNAPSHOT], usize::MAX)?.into_iter().map(|found| found.row).collect())

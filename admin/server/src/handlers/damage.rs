@@ -106,14 +106,22 @@ fn describe(entry: &DamagedEntry, site: &SecondSite<'_>) -> DamagedData {
         stored::DamagedKind::OldVersion => DamagedKind::OldVersion,
         stored::DamagedKind::Upload => DamagedKind::Upload,
         stored::DamagedKind::File => DamagedKind::File,
-        stored::DamagedKind::Kept => DamagedKind::BucketSnapshots,
+        stored::DamagedKind::Kept => DamagedKind::BucketSnapshot,
         stored::DamagedKind::Volume => DamagedKind::Volume,
     };
-    let is_mirrored = !entry.is_trashed && !matches!(kind, DamagedKind::Upload | DamagedKind::BucketSnapshots);
-    let backup = |last: &stored::LastBackup| LastBackup { remote: last.remote.clone(), taken_ms: last.taken_ms };
+    let is_mirrored = !entry.is_trashed && !matches!(kind, DamagedKind::Upload | DamagedKind::BucketSnapshot);
+    let backup = |last: &stored::LastBackup| LastBackup {
+        remote: last.remote.clone(),
+        taken_ms: last.taken_ms,
+        incomplete: last.is_incomplete,
+    };
     DamagedData {
         kind,
-        name: if entry.key.is_empty() { entry.bucket.clone() } else { format!("{}/{}", entry.bucket, entry.key) },
+        name: match entry {
+            DamagedEntry { bucket, key, .. } if !key.is_empty() => format!("{bucket}/{key}"),
+            DamagedEntry { bucket, snapshot, .. } if !snapshot.is_empty() => format!("{bucket}@{snapshot}"),
+            _ => entry.bucket.clone(),
+        },
         version_id: None,
         in_trash: entry.is_trashed,
         ranges: describe_ranges(&entry.ranges.set()),

@@ -248,6 +248,9 @@ pub struct CommittedBackup {
     /// When its snapshot was taken.
     #[prost(message, required, tag = "6")]
     pub taken: Moment,
+    /// It has left out objects or files that could not be read. Since feature level 38.
+    #[prost(bool, tag = "20")]
+    pub is_incomplete: bool,
 }
 
 /// A backup that has begun.

@@ -107,7 +107,9 @@ pub(super) fn commit(txn: &mut Txn<'_>, env: &Env, remote: RemoteId, body: &Comm
         }
         (chain.base, chain.pending) = (body.snapshot, None);
     }
-    txn.put(keys::remotes::chain(remote, chain.id), &ChainRow { last: Some(body.backup.clone()), ..chain });
+    let mut last = body.backup.clone();
+    last.is_incomplete &= env.level >= proto::level::BOUNDED_DAMAGE;
+    txn.put(keys::remotes::chain(remote, chain.id), &ChainRow { last: Some(last), ..chain });
     Ok(())
 }
 

@@ -112,17 +112,19 @@ impl Search<'_> {
     fn pieces_and_kept_rows(&mut self, bucket: &BucketRow, base: &DamagedEntry) -> Result<()> {
         let partition = keys::partition_of(bucket.id);
         let mut file: Option<(u64, RangeSet)> = None;
-        let mut is_kept = false;
+        let mut kept_ticks = RangeSet::default();
         self.scan(&keys::tree_row(bucket.id(), &[]), |this, key, value| {
             let key = &key[keys::TREE_PREFIX_LEN..];
-            is_kept |= this.lost_of_body(bucket, &tree::s3_rows::kept_body(key, value)?).is_some();
+            if this.lost_of_body(bucket, &tree::s3_rows::kept_body(key, value)?).is_some() {
+                kept_ticks.insert(tree::snapshots::ticks_seeing(key, value));
+            }
             let Some(piece) = tree::content::blob_holder(key, value)? else { return Ok(()) };
             let Some(lost) = this.blobs.get(&(partition, BlobId(piece.blob))) else { return Ok(()) };
             let in_file = |offset: u64| piece.start + (offset - piece.blob_offset);
             let lost = Vec::from_iter(lost.within(piece.in_blob()).map(|one| in_file(one.start)..in_file(one.end)));
             if lost.is_empty() || key[0] != tree::keys::PIECE {
                 // A blob that is shared stays whole, also where no piece has its bytes any more.
-                is_kept |= !lost.is_empty();
+                kept_ticks.extend((!lost.is_empty()).then(|| tree::snapshots::ticks_seeing(key, value)));
                 return Ok(());
             }
             let inode = tree::keys::number(key, 0);
@@ -135,8 +137,14 @@ impl Search<'_> {
         if let Some((inode, ranges)) = file {
             self.file(bucket, base, inode, ranges)?;
         }
-        if is_kept {
-            self.list(DamagedKind::Kept, base.clone(), RangeSet::default());
+        if kept_ticks.is_empty() {
+            return Ok(());
+        }
+        let mut snapshots = trees::inspect(self.state, bucket.id(), 0, |tree| tree::snapshots::all(tree))?;
+        snapshots.retain(|one| kept_ticks.covers(one.tick.into()..u64::from(one.tick) + 1));
+        let unnamed = snapshots.is_empty().then(String::new);
+        for snapshot in snapshots.into_iter().map(|one| one.name).chain(unnamed) {
+            self.list(DamagedKind::Kept, DamagedEntry { snapshot, ..base.clone() }, RangeSet::default());
         }
         Ok(())
     }
@@ -174,8 +182,11 @@ impl Search<'_> {
         for remote in &self.remotes {
             let key = keys::remotes::chain(remote.id(), ChainId { kind: kind.into(), local });
             let last = Txn::new(self.state).get::<ChainRow>(&key)?.and_then(|chain| chain.last);
-            let taken_ms = last.map(|last| last.taken.unix_ms).filter(|taken_ms| *taken_ms >= since_ms);
-            found.extend(taken_ms.map(|taken_ms| LastBackup { remote: remote.name.clone(), taken_ms }));
+            found.extend(last.filter(|last| last.taken.unix_ms >= since_ms).map(|last| LastBackup {
+                remote: remote.name.clone(),
+                taken_ms: last.taken.unix_ms,
+                is_incomplete: last.is_incomplete,
+            }));
         }
         Ok(found)
     }

@@ -58,6 +58,10 @@ impl Holder {
         (0..METAS).for_each(|index| self.cluster.simulation.partition(&self.name(), &Node::Meta(index).name(), true));
     }
 
+    pub(super) fn is_running(&self) -> bool {
+        self.cluster.stores()[self.index].is_some()
+    }
+
     /// Flips a bit in the header of the shard's last record.
     pub(super) fn rot(&self) {
         self.note("record of an open chunk rots");

@@ -1,5 +1,7 @@
 //! The faults of each `SealStory`, in their order.
 
+use std::time::Duration;
+
 use std::rc::Rc;
 
 use client::volume::{self, Volume, VolumeContext};
@@ -70,7 +72,10 @@ pub(super) async fn rotten_beside_late_copy(copies: &Copies) {
     early.iter().for_each(|holder| holder.crash());
     let late = early.remove(0);
     early.iter().for_each(|holder| holder.recover());
-    copies.sleep(copies.cluster.shape.times.disk_silent).await;
+    // The records must rot before the leader seals the chunk by itself, and repairs it from them.
+    while !early.iter().all(|holder| holder.is_running()) {
+        copies.sleep(Duration::from_millis(1)).await;
+    }
     early.iter().for_each(|holder| holder.rot());
     copies.seal_within(copies.cluster.shape.times.disk_silent * 5).await;
     late.recover();

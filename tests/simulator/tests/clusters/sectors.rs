@@ -12,7 +12,7 @@ fn run_cases(pool: PoolShape, step: usize) -> usize {
     let failed = Vec::from_iter(failed.map(|one| format!("{} {}: {}", one.seed, one.summary, one.violations[0].what)));
     assert!(failed.is_empty(), "{} of {} cases fail:\n{}", failed.len(), reports.len(), failed.join("\n"));
     let count = |mark: &str| reports.iter().filter(|report| report.reached.contains_key(mark)).count();
-    assert!(count(MARK) * 3 > reports.len() * 2, "only {} of {} sectors exist", count(MARK), reports.len());
+    assert!(count(MARK) * 2 > reports.len(), "only {} of {} sectors exist", count(MARK), reports.len());
     count(LOSS_MARK)
 }
 

@@ -12,7 +12,9 @@ impl Pool {
     /// Whether a repair would gain nothing, and only delete shards from which needed bytes might still be recovered.
     pub(crate) fn keeps_damaged_shards(&self, row: &ChunkRow) -> bool {
         let Some(policy) = row.redundancy.policy().filter(|_| row.has_harmful_loss()) else { return false };
-        let stays_single = policy.shards() == 1 && self.policy.is_none_or(|wanted| wanted.parity() == 0);
+        let follows_cluster = !row.of_volume && row.class == 0;
+        let stays_single =
+            policy.shards() == 1 && self.policy.is_none_or(|wanted| wanted.parity() == 0 || !follows_cluster);
         let leaves = row.shards.iter().any(|shard| self.draining.contains(&shard.disk));
         !leaves && (stays_single || row.lost().covers(0..row.logical_len()))
     }

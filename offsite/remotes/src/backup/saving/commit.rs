@@ -64,13 +64,21 @@ async fn commit(
     facts: SnapshotFacts,
 ) -> Result<()> {
     let is_last_of_name = facts.is_last_of_name;
+    let is_incomplete = facts.left_out_count > 0;
     job.last_order.update(|last| facts.unix_ms.max(last.saturating_add(1)));
     let facts = SnapshotFacts { order: job.last_order.get(), cluster: job.site.cluster(), ..facts };
     let file = SnapshotFile::new(chain.kind().path_of(name), tree, facts);
     let sealed = Bytes::from(job.key.seal_file(job.files.random(), &file));
     let [tree, file] = [tree, Id::of(&sealed)].map(|id| Bytes::copy_from_slice(&id.0));
-    let backup =
-        CommittedBackup { name: name.to_owned(), tree, file, unwritten: sealed.clone(), is_last_of_name, taken };
+    let backup = CommittedBackup {
+        name: name.to_owned(),
+        tree,
+        file,
+        unwritten: sealed.clone(),
+        is_last_of_name,
+        taken,
+        is_incomplete,
+    };
     job.require_owner().await?;
     job.meta.change(RemoteChange::CommitBackup(CommitBackup { chain, backup, snapshot })).await?;
     write(job, chain, sealed).await
