@@ -84,7 +84,7 @@ def test_a_replica_names_the_entry_that_stops_it_and_a_recovery_stops_before_it(
         wait_for("the replica stops", lambda: "replica stops" in server.log.read_text())
         assert logged_index(server) == index
         server.kill()
-        assert "no cluster before entry 1" in refusal(server, "--stop-before", 1)
+        assert "stored state already holds" in refusal(server, "--stop-before", 1)
         assert f"--stop-before {index}`" in refusal(server, "--stop-before", index + 1)
         said = recovered(server, "--stop-before", index)
         assert f"used up to entry {index - 1}," in said and "removed from this replica for good" in said
