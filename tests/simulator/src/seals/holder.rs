@@ -64,10 +64,19 @@ impl Holder {
 
     /// Flips a bit in the header of the shard's last record.
     pub(super) fn rot(&self) {
+        self.rot_at(0);
+    }
+
+    /// Flips a bit in that record's payload. A store that has just started has the header in its cache.
+    pub(super) fn rot_payload(&self) {
+        self.rot_at(platform::buffer::BLOCK as u64);
+    }
+
+    fn rot_at(&self, offset: u64) {
         self.note("record of an open chunk rots");
         let store = self.cluster.stores().swap_remove(self.index).expect("it runs");
         let (position, _) = store.records(PlacementId(self.shard.placement)).pop().expect("a record");
-        let rot = DiskFault::RotBit { file: "data".into(), offset: position, bit: 0 };
+        let rot = DiskFault::RotBit { file: "data".into(), offset: position + offset, bit: 0 };
         self.cluster.simulation.disk_fault(&self.name(), DIR, rot);
     }
 

@@ -76,7 +76,7 @@ pub(super) async fn rotten_beside_late_copy(copies: &Copies) {
     while !early.iter().all(|holder| holder.is_running()) {
         copies.sleep(Duration::from_millis(1)).await;
     }
-    early.iter().for_each(|holder| holder.rot());
+    early.iter().for_each(|holder| holder.rot_payload());
     copies.seal_within(copies.cluster.shape.times.disk_silent * 5).await;
     late.recover();
     copies.sleep(copies.cluster.draw.millis(0, 10_000)).await;
