@@ -215,7 +215,7 @@ def test_a_bucket_snapshot_a_clone_and_the_trash(tmp_path):
         restart(server)
         found(server)
         text = tell(server, "damage").stdout.decode()
-        assert "in snapshots of" in text and f"clone/{HIT} (in the trash)" in text
+        assert "bucket@monday" in text and f"clone/{HIT} (in the trash)" in text
         run(server, "bucket", "purge", "clone", "--yes")
         run(server, "bucket", "delete", "bucket@monday")
         ends(server)
