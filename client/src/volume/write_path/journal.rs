@@ -233,6 +233,15 @@ impl Journal {
         }
         self.last_moved.set(Some(chunk.0));
         self.count(|counts| counts.append(record_kind::MOVED, len));
+        if self.repeats() {
+            // The index is about to name these bytes. Without a later record, damage to them would look like a torn write.
+            let witness =
+                Record { kind: record_kind::INDEX, data: vec![Bytes::from_static(&[0; 8])], ..Record::default() };
+            let mut bytes = Buffer::with_capacity(witness.len());
+            self.encode(&witness, &mut bytes);
+            let appended = self.writer.append_from_reserve(self.partition, layout.chunk_policy, bytes.freeze()).await;
+            self.moved.borrow_mut().extend(appended.ok().map(|(extent, _)| extent.chunk.0));
+        }
         Ok((chunk.0, offset, open))
     }
 

@@ -22,6 +22,14 @@ fn damaged_sector_of_the_only_copy_costs_only_its_record() {
 }
 
 #[test]
+fn loss_of_what_a_compaction_has_written_last_is_reported() {
+    for seed in [20108, 21203, 22149] {
+        let report = sectors::run_seed(seed, 0);
+        assert!(report.violations.is_empty(), "seed {seed}: {:#?}", report.story);
+    }
+}
+
+#[test]
 fn damaged_sector_with_redundancy_costs_nothing() {
     assert_eq!(run_cases(THREE_COPIES, 131) + run_cases(STRIPED, 149), 0);
 }
