@@ -11,7 +11,18 @@ from harness import noise, stays, wait_for
 from nbd import Nbd, NbdError
 from remotes import Store
 from test_damaged_data import (
-    BLOCK, BODIES, HIT, block_of, damaged, flip, overwrite, place_of, put_all, running, unreadable_keys, write_blocks,
+    BLOCK,
+    BODIES,
+    HIT,
+    block_of,
+    damaged,
+    flip,
+    overwrite,
+    place_of,
+    put_all,
+    running,
+    unreadable_keys,
+    write_blocks,
 )
 
 pytestmark = pytest.mark.long
