@@ -272,7 +272,7 @@ def test_an_idle_csi_driver_outlives_the_machine_that_it_was_started_with(tmp_pa
         csi.kill()
         csi.argv[csi.argv.index("--admin-addr") + 1] = f"{scheme}://{old.admin}"
         with monkeypatch.context() as patched:
-            patched.setenv("BIXI_LOG", "warn,cli::admin_ports=debug")
+            patched.setenv("BIXI_LOG", "warn,bixi_cli::admin_ports=debug")
             csi.start()
         volume = csi.create("before", MIB)
         # The certificate does not name this address, but the one that the driver was given.
