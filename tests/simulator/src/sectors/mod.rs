@@ -6,6 +6,7 @@
 
 pub mod case;
 mod data;
+pub mod power_cuts;
 mod server;
 mod structures;
 

@@ -48,3 +48,11 @@ fn every_damaged_sector_of_three_copies_costs_nothing() {
 fn every_damaged_sector_of_stripes_costs_nothing() {
     assert_eq!(run_cases(STRIPED, 1), 0);
 }
+
+#[test]
+fn a_thousand_power_cuts_with_one_copy_need_no_operator() {
+    for seed in 0..50 {
+        let report = sectors::power_cuts::run(seed, 20);
+        assert!(report.violations.is_empty(), "seed {seed}: {:#?}", report.story);
+    }
+}
