@@ -120,8 +120,8 @@ impl Monitor {
         (self.stopped_replicas)()
     }
 
-    /// The overview after a new observation. Without a leader nobody collects reports, so the machines are asked one by one
-    /// whether their replicas have stopped.
+    /// The overview after a new observation. The leader collects the nodes' reports of stopped replicas. While there is no
+    /// leader, this process asks the machines of the voters itself.
     pub async fn overview(&self) -> Overview {
         let assessor = self.current().await;
         let mut overview = assessor.borrow().overview(self.meta.platform().clock().unix_ms());
