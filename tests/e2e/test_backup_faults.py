@@ -202,6 +202,7 @@ def test_a_backup_reads_a_part_back_and_so_finds_damage(home, store):
     harness.wait_for("the finding", lambda: "backup_damaged" in home.findings())
 
 
+@pytest.mark.long
 def test_the_metadata_is_recovered_from_its_copy_in_a_remote(home, store, tmp_path):
     flags, bucket = (*store.with_secret, *store.with_passphrase), home.new_bucket(before=harness.noise("before", MIB))
     for key in ("first", "second"):

@@ -232,6 +232,7 @@ def test_chunks_that_fill_up_together_leave_the_reserve_alone(small_disk, tmp_pa
         server.stop()
 
 
+@pytest.mark.long
 def test_write_to_a_mount_fails_when_the_disk_is_full_and_space_comes_back(small_disk, tmp_path):
     server = Server(tmp_path / "server", [small_disk / "data"])
     server.start()

@@ -308,6 +308,7 @@ def test_a_second_controller_of_a_host_is_optimized_only_after_the_first_is_clos
 
 
 @needs_loop_devices
+@pytest.mark.long
 def test_a_full_pool_is_capacity_exceeded_and_deallocating_goes_on(tmp_path):
     with FileSystem(tmp_path / "disk", 600) as disk, NvmeMachine(tmp_path, dirs=[disk.path / "data"]) as server:
         server.start()

@@ -107,6 +107,7 @@ def small_file_system(folder, mib: int):
         subprocess.run(["umount", folder], check=True)
 
 
+@pytest.mark.long
 def test_one_survivor_brings_the_cluster_back_and_the_old_majority_does_no_harm(nodes):
     a, b, c = nodes
     assert "the metadata has no backup" in a.command("status", text=True).stderr

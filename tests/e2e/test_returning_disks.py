@@ -109,6 +109,7 @@ def test_maintenance_without_a_node_or_a_sound_end_is_refused(alone):
     assert maintenance_ends(alone, "a") == {None}
 
 
+@pytest.mark.long
 def test_a_machine_that_was_given_up_is_taken_back_and_serves_nothing_stale(tmp_path):
     with cluster_of(tmp_path, "abcd") as machines:
         a = machines[0]

@@ -62,6 +62,7 @@ def test_the_standby_follows_writes_and_deletes_and_takes_none_itself(pair, kind
 
 
 @pytest.mark.parametrize("flags", [(), ("--encrypt",)])
+@pytest.mark.long
 def test_a_volume_travels_with_its_snapshots_clones_and_rollbacks(pair, flags):
     east, west = pair
     volume, first, second = east.new_volume(*flags), harness.noise("first", 3 * MIB), harness.noise("second", MIB)

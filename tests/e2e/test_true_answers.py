@@ -77,6 +77,7 @@ def test_a_node_may_stop_exactly_if_writes_go_on_without_it(tmp_path, names, dir
         assert answer or "writ" in reason.lower(), reason
 
 
+@pytest.mark.long
 def test_a_node_that_writes_need_may_not_stop(tmp_path):
     with cluster_of(tmp_path, "abc", redundancy="copies:2") as (a, _, _), Machine(tmp_path, "d") as d:
         [own] = [one["disk"] for one in a.status()["disks"] if one["node"] == "a"]
@@ -169,6 +170,7 @@ def test_the_printed_lines_let_a_guest_write_through_a_restart(tmp_path):
         assert server.read_volume("vm", 40 * 4096) == b"".join(bytes([block + 1]) * 4096 for block in range(40))
 
 
+@pytest.mark.long
 def test_what_is_stored_after_set_redundancy_has_the_new_one(tmp_path):
     with cluster_of(tmp_path, "abc", redundancy=None) as (a, b, c):
         a.run("cluster", "set-redundancy", "copies:3")

@@ -63,6 +63,7 @@ NAMES = ["", "a/b", "../disk", "/etc", ".hidden", "-x", "a b", "a\tb", "a\nb", "
 
 
 @pytest.mark.parametrize("name", NAMES, ids=lambda name: repr(name)[:20])
+@pytest.mark.long
 def test_names_that_are_none(server, name):
     refused(server, "create", "--size", "1M", "--", name, code=(FAILED, USAGE))
     refused(server, "clone", "--", "disk@s", name, code=(FAILED, USAGE))

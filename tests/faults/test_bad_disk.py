@@ -79,6 +79,7 @@ def test_a_disk_that_answers_errors_is_not_noticed_by_clients(stack, what, disk)
 
 
 @pytest.mark.parametrize("redundancy, disk", variants(FROZEN[:1], FROZEN[1:]))
+@pytest.mark.long
 def test_a_disk_that_answers_nothing_is_not_noticed_by_clients(stack, disk):
     devices, server = stack
     ledger = Ledger()

@@ -224,6 +224,7 @@ def test_only_the_raft_log_rolled_back_is_outvoted(server, tmp_path):
 
 
 @pytest.mark.parametrize("victim", variants([0], [1, 2]))
+@pytest.mark.long
 def test_a_wiped_directory_joins_again_and_is_filled(server, victim):
     ledger = Ledger()
     fill(server, ledger, "before")
