@@ -248,9 +248,7 @@ def test_the_refill_of_a_replica_leaves_clients_their_share_of_full_links_and_en
     with busy_cluster(tmp_path, CASES["full-links"], STRIPES) as cluster:
         load, leader, refilled = cluster.load, cluster.leader, cluster.follower
         # Objects of this size lie in the metadata.
-        size, stored = 8 * KIB - 1, 0
-        while stored < 32 * MIB:
-            stored += size * leader.ask("bench", "s3", "--op=put", f"--size={size}", "--secs=1", "--keep")["requests"]
+        leader.run("bench", "s3", "--op=get", f"--size={8 * KIB - 1}", "--objects=4096", "--secs=1", "--keep")
         load.add_uploads(leader.name, UPLOADS, MIB)
         add_guest_and_mount(load, cluster.gateway, cluster.tree)
         replica = next(filter(holds_replica, refilled.dirs))
