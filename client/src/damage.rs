@@ -24,6 +24,8 @@ const PERIOD: Duration = Duration::from_secs(2);
 const PAUSE_FACTOR: u32 = 10;
 /// Lost bytes are read again this often. A hard disk takes seconds over each bad sector.
 const REREAD_PERIOD: Duration = Duration::from_secs(600);
+/// So many damaged chunks are examined at a time, and one answer names what they have lost.
+const BATCH_CHUNKS: usize = 4096;
 
 /// Whether the bytes that the rows list as lost are read again.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -44,9 +46,38 @@ pub struct DamageSurvey {
 /// Also records new losses, and marks those as harmless that nothing needs.
 #[boxed(?Send)]
 pub async fn survey(context: &VolumeContext, reading: Reading) -> Result<DamageSurvey, VolumeError> {
+    let mut found = DamageSurvey::default();
+    let mut after = Some(0);
+    while let Some(last) = after {
+        let chunks = DamagedChunks::read(context, reading, last).await?;
+        after = chunks.continues_after;
+        found.add(examine(context, chunks).await?);
+    }
+    Ok(found)
+}
+
+impl DamageSurvey {
+    fn add(&mut self, batch: DamageSurvey) {
+        self.unexamined = self.unexamined.take().or(batch.unexamined);
+        self.of_blobs.extend(batch.of_blobs);
+        if self.of_blobs.len() > BATCH_CHUNKS {
+            self.of_blobs.truncate(BATCH_CHUNKS);
+            self.unexamined =
+                Some(format!("only the objects and files of {BATCH_CHUNKS} damaged chunks are named at a time"));
+        }
+        for volume in batch.volumes {
+            match self.volumes.iter_mut().find(|known| known.id == volume.id && known.snapshot == volume.snapshot) {
+                Some(known) => known.ranges.extend(volume.ranges.iter()),
+                None => self.volumes.push(volume),
+            }
+        }
+    }
+}
+
+async fn examine(context: &VolumeContext, chunks: DamagedChunks) -> Result<DamageSurvey, VolumeError> {
     let meta = &context.meta;
     let feature_level = volume::level_of(meta).await?;
-    let DamagedChunks { mut losses, mut unexamined, entries } = DamagedChunks::read(context, reading).await?;
+    let DamagedChunks { mut losses, mut unexamined, entries, .. } = chunks;
     // All that a row will count as lost must be harmless.
     losses.values_mut().for_each(|lost| lost.coarsen(LOST_RANGES_MAX));
     let listed = |(chunk, lost): (&u64, &RangeSet)| ChunkLoss { chunk: *chunk, ranges: lost.into() };
@@ -71,7 +102,13 @@ pub async fn survey(context: &VolumeContext, reading: Reading) -> Result<DamageS
 /// Makes all of a detached volume readable again; see [`volume::accept_loss`].
 #[boxed(?Send)]
 pub async fn accept_loss_of_volume(context: &VolumeContext, name: &str) -> Result<RangeSet, VolumeError> {
-    let DamagedChunks { losses, .. } = DamagedChunks::read(context, Reading::Again).await?;
+    let mut losses = Losses::new();
+    let mut after = Some(0);
+    while let Some(last) = after {
+        let chunks = DamagedChunks::read(context, Reading::Again, last).await?;
+        after = chunks.continues_after;
+        losses.extend(chunks.losses);
+    }
     volume::accept_loss(context, name, &losses).await
 }
 
@@ -100,18 +137,24 @@ struct DamagedChunks {
     entries: Vec<ChunkEntry>,
     losses: Losses,
     unexamined: Option<String>,
+    /// The last chunk, if the batch is full.
+    continues_after: Option<u64>,
 }
 
 impl DamagedChunks {
-    async fn read(context: &VolumeContext, reading: Reading) -> Result<DamagedChunks, VolumeError> {
+    async fn read(context: &VolumeContext, reading: Reading, mut after: u64) -> Result<DamagedChunks, VolumeError> {
         let mut found = DamagedChunks::default();
-        let mut after = 0;
         loop {
             let page = context.meta.query(ask::DamagedChunks(AskDamagedChunks { after })).await.map_err(unavailable)?;
-            let Some(last) = page.last() else { return Ok(found) };
-            after = last.chunk;
+            if page.is_empty() {
+                return Ok(found);
+            }
             for entry in page {
+                after = entry.chunk;
                 found.add(context, entry, reading).await;
+                if found.entries.len() >= BATCH_CHUNKS {
+                    return Ok(DamagedChunks { continues_after: Some(after), ..found });
+                }
             }
         }
     }
@@ -175,5 +218,35 @@ impl<F: AsyncFn() -> bool + 'static> Worker for DamageWatch<F> {
         }
         survey(&self.context, reading).await.map_err(|error| Problem::new("damage is not examined", error, PERIOD))?;
         Ok(Next::After(PERIOD.max(clock.now().saturating_since(began) * PAUSE_FACTOR)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use types::ids::VolumeId;
+
+    use super::*;
+
+    #[test]
+    fn batches_add_up_to_one_row_for_each_volume_and_to_a_bounded_list_of_chunks() {
+        let batch = |start: u64, chunk_count: usize| DamageSurvey {
+            of_blobs: vec![ChunkLoss::default(); chunk_count],
+            volumes: vec![DamagedVolume {
+                id: VolumeId(1),
+                name: "disk".into(),
+                snapshot: None,
+                is_trashed: false,
+                ranges: (start..start + 10).into(),
+            }],
+            unexamined: None,
+        };
+        let mut found = DamageSurvey::default();
+        found.add(batch(0, BATCH_CHUNKS));
+        found.add(batch(20, 0));
+        assert_eq!(found.unexamined, None);
+        assert_eq!(found.volumes.len(), 1);
+        assert_eq!(Vec::from_iter(found.volumes[0].ranges.iter()), [0..10, 20..30]);
+        found.add(batch(0, 1));
+        assert!(found.of_blobs.len() == BATCH_CHUNKS && found.unexamined.is_some());
     }
 }

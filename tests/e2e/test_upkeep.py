@@ -7,9 +7,10 @@ import time
 import pytest
 
 from harness import stays, wait_for
+from machines import Machine, joined
 from pools import MIB, compress_all, payload, space, wait_for_space
 from remotes import running_source
-from signs import FakeClock
+from signs import FakeClock, assert_same_words
 
 pytestmark = pytest.mark.long
 COUNT = 250
@@ -99,6 +100,26 @@ def test_states_are_compared_although_the_server_restarts_more_often_than_that(t
             return max(compared_indexes(site)) > 0
 
         wait_for("the state is compared", ends_in_one_run, 90)
+
+
+def test_a_check_that_does_not_end_is_a_finding_until_it_does(tmp_path):
+    """The followers hash their states at other entries than the leader, so no majority confirms its state."""
+    machines = [Machine(tmp_path, name, extra=("--state-hash-seconds", "10" if name == "a" else "3600")) for name in "abc"]
+    with joined(machines) as (first, *others):
+
+        def state_check() -> dict:
+            return next(check for check in first.status()["checks"] if check["name"] == "state-hash-check")
+
+        wait_for("the check is overdue", lambda: state_check()["overdue"], 240, pause=2)
+        finding = first.api.finding("check_overdue")
+        assert "state-hash-check" in finding["cause"]["text"]
+        assert_same_words(first, finding)
+        assert [check["name"] for check in first.status()["checks"] if check["overdue"]] == ["state-hash-check"]
+        for machine in others:
+            machine.extra = first.extra
+            machine.restart()
+        first.api.resolved("check_overdue")
+        assert state_check()["ended_seconds_ago"] < 60
 
 
 def test_a_start_with_a_wrong_wall_clock_pushes_out_no_scheduled_snapshot(tmp_path):

@@ -10,6 +10,7 @@ import pytest
 from harness import noise, stays, wait_for
 from nbd import Nbd, NbdError
 from remotes import Store
+from sites import two_sites
 from test_damaged_data import (
     BLOCK,
     BODIES,
@@ -340,6 +341,48 @@ def test_the_finding_ends_for_a_volume_that_was_backed_up(tmp_path):
         assert bad_blocks(server, "back") == []
         write_blocks(server, [50])
         ends(server)
+
+
+def test_the_replica_that_has_a_damaged_object_is_named(tmp_path):
+    with running(tmp_path) as server, running(tmp_path / "far") as far:
+        store, client, enabled = Store(far.access, tmp_path), server.client(), {"Status": "Enabled"}
+        run(server, "remote", "add", "far", store.url, *store.with_secret)
+        client.create_bucket(Bucket="bucket")
+        for s3, bucket in ((client, "bucket"), (store.s3, store.bucket)):
+            s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration=enabled)
+        rule = {**enabled, "Priority": 1, "Filter": {"Prefix": HIT}, "DeleteMarkerReplication": enabled}
+        rules = [{**rule, "Destination": {"Bucket": "arn:aws:s3:::far"}}]
+        client.put_bucket_replication(Bucket="bucket", ReplicationConfiguration={"Role": "unused", "Rules": rules})
+        for key in (HIT, "key1", "key2"):
+            client.put_object(Bucket="bucket", Key=key, Body=BODIES[key])
+        wait_for("it is sent", lambda: client.head_object(Bucket="bucket", Key=HIT)["ReplicationStatus"] == "COMPLETED")
+        spoil(server, BODIES[HIT])
+        spoil(server, BODIES["key1"])
+        assert read(server, "bucket", HIT) is read(server, "bucket", "key1") is None
+        assert {entry["name"]: entry["replicas"] for entry in found(server)} == {f"bucket/{HIT}": ["far"], "bucket/key1": []}
+        assert read(far, store.bucket, f"{store.prefix}/{HIT}") == BODIES[HIT]
+
+
+def test_the_second_site_is_named_for_what_it_has_and_not_for_a_volume_of_the_same_name(tmp_path):
+    with two_sites(tmp_path) as (east, west):
+        put_all(east.server)
+        west.follow(east)
+        west.catch_up("bucket")
+        spoil(east.server, BODIES[HIT])
+        east.catch_up("bucket")
+        west.server.kill()
+        east.s3.put_object(Bucket="bucket", Key="newer", Body=noise("newer", 100_000))
+        east.bixi("volume", "create", "bucket", "--size", "16m")
+        east.write("bucket", b"".join(BLOCKS.values()))
+        for content in (noise("newer", 100_000), block_of(50)):
+            flip(*place_of(east.server.dirs[0], content))
+        assert read(east.server, "bucket", HIT) is read(east.server, "bucket", "newer") is None
+        with pytest.raises(NbdError):
+            east.read("bucket", 51 * BLOCK)
+        expected = {f"bucket/{HIT}": "west", "bucket/newer": None, "bucket": None}
+        soon(east.server, "all is listed", lambda: {one["name"]: one["second_site"] for one in listed(east.server)} == expected)
+        west.server.start()
+        assert read(west.server, "bucket", HIT) == BODIES[HIT]
 
 
 def test_bytes_that_come_back_end_the_finding(tmp_path):

@@ -9,7 +9,8 @@ import pytest
 from backups import Backup, recover, recovered
 from devices import Devices, lacking
 from harness import Server, noise, wait_for
-from machines import Machine, joined
+from machines import Machine, cluster_of, joined
+from signs import Admin, assert_same_words
 
 pytestmark = pytest.mark.long
 needs_devices = pytest.mark.skipif(bool(lacking()), reason=lacking() or "never")
@@ -85,6 +86,30 @@ def test_a_damaged_blob_file_of_one_of_three_machines_is_healed(tmp_path, damage
         check(hit, BODIES.keys() - {"key7"})
 
 
+def test_status_names_the_damaged_replica_that_has_cost_the_quorum_and_its_step_works(tmp_path):
+    with cluster_of(tmp_path, "abc") as (first, away, hit):
+        fill(first)
+        check(hit)
+        # Without a quorum, a node knows the replicas from its last look at the cluster.
+        assert [len(machine.machines()) for machine in (first, hit)] == [3, 3]
+        assert hit.stop() == 0
+        away.kill()
+        flip(*place_of(hit.dirs[0], "log-*"))
+        hit.launch()
+
+        def says(machine: Machine, *parts: str) -> bool:
+            done = machine.command("status", text=True)
+            print(text := " ".join((done.stdout + done.stderr).split()))
+            return all(part in text for part in parts)
+
+        wait_for("a names it", lambda: says(first, f"{hit.dirs[0]} on c is damaged", "Start the machines with the other"), pause=1)
+        wait_for("c names it, as it starts", lambda: says(hit, f"{hit.dirs[0]} is damaged", "start more than half"), 30, pause=1)
+        away.start()
+        check(first)
+        first.api.resolved("replica_damaged")
+        wait_for("three replicas answer", lambda: first.replicas() == (3, 3), pause=0.3)
+
+
 @pytest.mark.parametrize("step", ["log", "backup"])
 def test_a_sole_replica_with_a_damaged_blob_file_serves_the_rest_and_is_recovered(tmp_path, step):
     server = Server(tmp_path / "server", 1)
@@ -105,12 +130,16 @@ def test_a_sole_replica_with_a_damaged_blob_file_serves_the_rest_and_is_recovere
         with pytest.raises(Exception, match=r"timeout|Unavailable|SlowDown|Internal"):
             server.client(read_timeout=2).get_object(Bucket="bucket", Key="key7")["Body"].read()
         wait_for("it names the step", lambda: "bixi meta recover" in server.log.read_text())
+        finding = Admin(server).finding("replica_damaged")
+        assert str(server.dirs[0]) in finding["cause"]["text"] and "bixi meta recover" in finding["remedy"]["text"]
+        assert_same_words(server, finding)
         check(server, BODIES.keys() - {"key7"})
         server.kill()
         if flags:
             assert "--from" in recover(server, "--yes").stderr
         recovered(server, *flags)
         check(server)
+        Admin(server).resolved("replica_damaged")
     finally:
         server.kill()
 

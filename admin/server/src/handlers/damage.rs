@@ -15,7 +15,7 @@ use client::object::version_id;
 use client::volume::DamagedVolume;
 use proto::ask;
 use proto::damage::{self as stored, AskDamagedNames, DamagedEntry, DamagedNames};
-use proto::site::query::SiteHealth;
+use proto::site::query::{Progress, SiteHealth};
 use types::names::BucketName;
 use types::range_set::RangeSet;
 
@@ -74,7 +74,11 @@ async fn search(parts: &AdminParts, id: u64) -> ApiResult<DamageReport> {
         damaged.push(DamagedData { version_id: version_id_of(parts, entry).await, ..describe(entry, &site) });
     }
     let is_away = survey.status.lost > 0 || survey.status.unknown > Some(0);
-    let unexamined = found.unexamined.or(is_away.then(|| "some data is only on disks that do not answer".to_owned()));
+    let is_unnamed = damaged.is_empty() && names.unlisted_count > 0;
+    let unexamined = found
+        .unexamined
+        .or(is_away.then(|| "some data is only on disks that do not answer".to_owned()))
+        .or(is_unnamed.then(|| "lost bytes belong to more blobs than one search can name".to_owned()));
     Ok(DamageReport { done: true, damaged, unlisted_count: names.unlisted_count, unexamined })
 }
 
@@ -127,7 +131,7 @@ fn describe(entry: &DamagedEntry, site: &SecondSite<'_>) -> DamagedData {
         ranges: describe_ranges(&entry.ranges.set()),
         backups: entry.backups.iter().map(backup).collect(),
         replicas: entry.replicas.clone(),
-        second_site: site.holding(&entry.bucket, entry.modified_ms).filter(|_| is_mirrored),
+        second_site: site.holding(kind, &entry.bucket, entry.modified_ms).filter(|_| is_mirrored),
     }
 }
 
@@ -143,7 +147,7 @@ fn describe_volume(volume: &DamagedVolume, names: &DamagedNames, site: &SecondSi
         kind: DamagedKind::Volume,
         name: name.clone(),
         backups: names.entries.iter().find(is_own).map(|entry| describe(entry, site).backups).unwrap_or_default(),
-        second_site: site.holding(name, 0).filter(|_| !is_trashed),
+        second_site: site.holding(DamagedKind::Volume, name, 0).filter(|_| !is_trashed),
         ..data
     }
 }
@@ -159,9 +163,10 @@ struct SecondSite<'a> {
 
 impl SecondSite<'_> {
     /// Its name, if it has all that the dataset held at `since_ms`.
-    fn holding(&self, dataset: &str, since_ms: u64) -> Option<String> {
+    fn holding(&self, kind: DamagedKind, dataset: &str, since_ms: u64) -> Option<String> {
         let site = self.health.filter(|site| !site.peer.is_empty())?;
-        let progress = site.progress.iter().find(|one| one.name == dataset && one.unreadable_count == 0)?;
+        let is_meant = |one: &&Progress| one.name == dataset && one.is_volume == (kind == DamagedKind::Volume);
+        let progress = site.progress.iter().find(is_meant).filter(|one| one.unreadable_count == 0)?;
         (self.now_ms.saturating_sub(progress.lag_ms?) >= since_ms).then(|| site.peer.clone())
     }
 }

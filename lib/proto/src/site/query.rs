@@ -96,6 +96,9 @@ pub struct Progress {
     /// The key of the first of them.
     #[prost(string, tag = "14")]
     pub first_unreadable: String,
+    /// A bucket and a volume can have the same name.
+    #[prost(bool, tag = "15")]
+    pub is_volume: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]

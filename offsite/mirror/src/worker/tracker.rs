@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use platform::clock::Instant;
 use proto::site::query::{DatasetView, Progress};
-use proto::site::rows::{DatasetRow, MirrorSnapshotRow, Role, SnapshotName};
+use proto::site::rows::{DatasetKind, DatasetRow, MirrorSnapshotRow, Role, SnapshotName};
 use types::ids::DatasetId;
 
 use crate::error::SiteError;
@@ -154,7 +154,9 @@ impl Tracked {
             self.current = None;
         }
         let lag_since = |known_ms: i64| steady_ms(now).saturating_sub(known_ms).max(0) as u64;
-        let own = Progress { dataset: row.id, name: view.name.clone(), role: row.role, ..Progress::default() };
+        let is_volume = row.kind() == DatasetKind::Volume;
+        let own =
+            Progress { dataset: row.id, name: view.name.clone(), role: row.role, is_volume, ..Progress::default() };
         if !row.is_receiving() || view.newest.as_ref().is_some_and(|newest| newest.name.epoch == 0) {
             self.forget_being_ahead();
         }
@@ -165,7 +167,7 @@ impl Tracked {
                 return Progress { lag_ms: stored_ms.filter(|_| is_at_both).map(lag_since), ..own };
             };
             let lag_ms = heard.lag_ms.map(|lag_ms| lag_ms.saturating_add(now.saturating_since(*at).as_millis() as u64));
-            return Progress { name: own.name, role: own.role, lag_ms, ..heard.clone() };
+            return Progress { name: own.name, role: own.role, is_volume, lag_ms, ..heard.clone() };
         }
         let current_ms = self.current.filter(|(epoch, _)| *epoch == row.epoch).map(|(_, current_ms)| current_ms);
         let known_ms = stored_ms.max(current_ms).filter(|_| view.newest.is_some() && !is_leaving_newest(row));
