@@ -236,14 +236,16 @@ def test_zeros_in_the_first_block_of_a_new_slot_never_bring_older_bytes_back(tmp
     slot = 4 << 20
     with running(tmp_path) as server:
         run(server, "volume", "create", "disk", "--size", "16m")
-        write_blocks(server, range(400))
+        count = 0
+        while not count or place_of(server.dirs[0], block_of(count - 1))[1] < slot:
+            write_blocks(server, range(count, count := count + 100))
         write_blocks(server, range(88), 1)
         server.kill()
         data, last = place_of(server.dirs[0], block_of(87, 1))
-        assert place_of(server.dirs[0], block_of(399))[1] // slot == last // slot > 0, "the last writes are in a later slot"
+        assert place_of(server.dirs[0], block_of(count - 1))[1] // slot == last // slot > 0, "the last writes are in a later slot"
         overwrite(data, last - last % slot, lambda block: bytes(BLOCK))
         server.start()
-        expected = {number: block_of(number, int(number < 88)) for number in range(400)}
+        expected = {number: block_of(number, int(number < 88)) for number in range(count)}
         (failed,) = unreadable_blocks(server, expected)
         wait_for_finding(server)
         assert [one["offset"] // BLOCK for entry in damaged(server) for one in entry["ranges"]] == [failed]
