@@ -216,7 +216,7 @@ groups:
         labels:
           severity: info
         annotations:
-          summary: Backups or replication have stayed behind.
+          summary: Backups or settings have stayed behind.
           runbook: docs/runbooks/protection-left-behind.md
 
       - alert: BixiRemoteDown

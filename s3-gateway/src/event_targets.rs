@@ -1,11 +1,17 @@
 //! The targets for events that are stored in the metadata. One of the same name in a node's configuration comes first.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use admin_api::event_targets::{EventFormat, PutEventTarget};
 use async_recursion::async_recursion as boxed;
 use client::error::ObjectError;
+use client::object::api::BucketInfo;
+use crypto::secret::Secret;
+use proto::bucket::SettingKind;
+use proto::event::Notifications;
+use proto::level;
 use proto::operator_setting::OperatorSettingKind;
+use types::names::ROOT_ACCOUNT;
 
 use crate::config::Dialect;
 use crate::gateway::Gateway;
@@ -28,6 +34,34 @@ pub async fn formats(gateway: &Gateway) -> Result<BTreeMap<String, Dialect>, Obj
         .map(|target| (target.name.clone(), format_of(gateway, target)))
         .chain(configured)
         .collect())
+}
+
+/// The name that stands for all accounts in a grant.
+pub const ALL_ACCOUNTS: &str = "*";
+
+/// By target, the tenants whose buckets may name it.
+#[boxed(?Send)]
+pub async fn grants(gateway: &Gateway) -> Result<BTreeMap<String, BTreeSet<String>>, ObjectError> {
+    if !gateway.objects.has_level(level::SHARED_QUEUES).await? {
+        return Ok(BTreeMap::new());
+    }
+    let settings = gateway.objects.accounts().operator_settings(OperatorSettingKind::TargetGrants).await?;
+    let read = |(name, json): (String, Secret<String>)| match serde_json::from_str(json.expose()) {
+        Ok(accounts) => Ok((name, accounts)),
+        Err(_) => Err(ObjectError::Damaged(format!("the grants of the event target {name} cannot be read"))),
+    };
+    settings.into_iter().map(read).collect()
+}
+
+pub fn is_granted(accounts: Option<&BTreeSet<String>>, account: &str) -> bool {
+    account == ROOT_ACCOUNT || accounts.is_some_and(|all| all.contains(account) || all.contains(ALL_ACCOUNTS))
+}
+
+/// The targets that a bucket's rules name.
+pub fn named_by(bucket: &BucketInfo) -> BTreeSet<String> {
+    let stored =
+        bucket.settings.get(SettingKind::Notification).and_then(|bytes| proto::decode::<Notifications>(bytes).ok());
+    stored.into_iter().flat_map(|stored| stored.rules).map(|rule| rule.target).collect()
 }
 
 pub fn format_of(gateway: &Gateway, target: &PutEventTarget) -> Dialect {

@@ -1,8 +1,11 @@
 //! What all requests of a gateway share.
 
 use std::cell::{Cell, RefCell};
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
+use bytes::Bytes;
 use client::kms::KeyService;
 use client::object::Objects;
 use client::tenants::tenant::Tenant;
@@ -14,7 +17,6 @@ use platform::fair_budget::{FairBudget, Holder, Portion};
 use platform::shared::Shared;
 use platform::stop::Stop;
 use s3_client::dates;
-use tokio::sync::Semaphore;
 use types::ids::RequestId;
 
 use crate::access_log::buffer::LogBuffer;
@@ -22,18 +24,21 @@ use crate::accounts::directory::Directory;
 use crate::accounts::issuers::Issuers;
 use crate::authentication::Verifier;
 use crate::body::hashing::Md5Queue;
+use crate::body::receive::BODY_IN_MAX;
 use crate::config::Config;
-use crate::errors::{Code, S3Result};
+use crate::errors::{Code, S3Error, S3Result};
 use crate::metrics::Metrics;
 
-/// The most memory that one large incoming body may hold: two hash jobs, the connection's buffer, decoding, and the
-/// appends in flight with their parity.
-const BODY_IN_MAX: u64 = 8 << 20;
 /// The most memory that one large outgoing body may hold, in pieces that are read ahead.
 const BODY_OUT_MAX: u64 = 6 << 20;
 /// The memory budget for all bodies, unless one is configured.
 const BUDGET_DEFAULT: u64 = 256 << 20;
-const PROVIDER_CALLS_MAX: usize = 16;
+/// One client's address gets half of these.
+const PROVIDER_CALLS_MAX: usize = 32;
+/// Each takes a thread of the blocking pool, and a tenant gets one.
+const UNPACKING_ARCHIVES_MAX: usize = 2;
+/// How long work inside the server waits for memory.
+const MEMORY_PATIENCE: Duration = Duration::from_secs(60);
 
 /// The gateway of one reactor. [`Gateway::for_other_reactor`] names what the gateways of a process share.
 pub struct Gateway {
@@ -49,9 +54,10 @@ pub struct Gateway {
     /// The operator's own provider, which may lie where those of accounts may not.
     pub sign_in_issuers: Issuers,
     /// Bounds the requests of sign-ins to their providers.
-    pub provider_calls: Semaphore,
-    /// Held while an account is changed, so that this gateway's requests do not make each other retry.
-    pub iam_changes: Arc<tokio::sync::Mutex<()>>,
+    pub provider_calls: FairBudget,
+    pub archive_turns: FairBudget,
+    /// See [`Gateway::iam_turn`].
+    iam_changes: Shared<BTreeMap<String, Weak<tokio::sync::Mutex<()>>>>,
     /// Batches MD5 across the bodies in flight.
     pub md5_queue: Md5Queue,
     pub metrics: Shared<Metrics>,
@@ -78,8 +84,9 @@ impl Gateway {
             directory: Directory::new(&objects, platform.clock()),
             issuers: Issuers::new(config.egress(platform), platform.clock()),
             sign_in_issuers: Issuers::new(config.sign_in_egress(platform), platform.clock()),
-            provider_calls: Semaphore::new(PROVIDER_CALLS_MAX),
-            iam_changes: Arc::default(),
+            provider_calls: FairBudget::new(PROVIDER_CALLS_MAX),
+            archive_turns: FairBudget::new(UNPACKING_ARCHIVES_MAX),
+            iam_changes: Shared::default(),
             key_service: Box::new(objects.kms()),
             objects,
             verifier: Verifier::of_gateway(&config),
@@ -123,6 +130,18 @@ impl Gateway {
     pub fn tenant(&self, account: &str) -> Arc<Tenant> {
         let tenants = self.objects.meta().tenants();
         if account.is_empty() { tenants.anonymous() } else { tenants.account(account) }
+    }
+
+    /// Is held while an account is changed, so that this process's requests do not make each other retry.
+    pub async fn iam_turn(&self, account: &str) -> tokio::sync::OwnedMutexGuard<()> {
+        let lock = {
+            let mut all = self.iam_changes.lock();
+            all.retain(|_, lock| lock.strong_count() > 0);
+            let lock = all.get(account).and_then(Weak::upgrade).unwrap_or_default();
+            all.insert(account.to_owned(), Arc::downgrade(&lock));
+            lock
+        };
+        lock.lock_owned().await
     }
 
     /// The readiness that health checks report.
@@ -174,12 +193,30 @@ impl Gateway {
         self.reserve(holder, len.min(BODY_OUT_MAX))
     }
 
+    /// Waits for the memory of a copy of `len` bytes, which reads one body and writes another.
+    pub async fn reserve_for_copy(&self, holder: Holder, len: u64) -> S3Result<Portion> {
+        let bytes = len.min(BODY_OUT_MAX) + len.saturating_mul(2).min(BODY_IN_MAX);
+        let taking = self.body_memory.take(holder, self.body_memory.capacity().min(bytes as usize));
+        self.platform.clock().timeout(MEMORY_PATIENCE, taking).await.map_err(|_| Code::SlowDown.into())
+    }
+
+    /// Keeps memory set aside for a document until its client has read it.
+    pub fn hold_document(&self, holder: Holder, document: Bytes) -> S3Result<Bytes> {
+        let bytes = document.len().min(self.body_memory.capacity());
+        Ok(self.reserve(holder, bytes as u64)?.tie_to(document))
+    }
+
     /// The budget itself, for a body whose size in memory is not known beforehand.
     pub fn body_memory(&self) -> FairBudget {
         self.body_memory.clone()
     }
 
     fn reserve(&self, holder: Holder, bytes: u64) -> S3Result<Portion> {
+        if bytes > self.body_memory.capacity() as u64 {
+            let why =
+                "This body needs more memory than the server has for all bodies; see memory_budget_bytes in [s3].";
+            return Err(S3Error::new(Code::EntityTooLarge, why));
+        }
         let Some(share) = self.body_memory.try_take(holder, bytes as usize) else {
             // Evict a paused download, so that its memory is free when the client retries.
             self.limiter.end_a_pause(self.body_memory.largest_holder());

@@ -12,6 +12,8 @@ pub struct SignInConfig {
     pub oidc: Option<OidcConfig>,
     /// An LDAP directory. Default: none.
     pub ldap: Option<LdapConfig>,
+    /// Both providers know the same people by the same names, so a name may sign in through either. Default: false.
+    pub same_names: bool,
     /// The certificate authorities of both, in PEM. Default: those of this machine.
     pub ca_file: Option<PathBuf>,
     /// What `ca_file` holds.

@@ -2,7 +2,9 @@
 
 use std::path::PathBuf;
 
-use admin_api::event_targets::{DeleteEventTarget, EventFormat, EventTarget, ListEventTargets, PutEventTarget};
+use admin_api::event_targets::{
+    DeleteEventTarget, EventFormat, EventTarget, GrantEventTarget, ListEventTargets, PutEventTarget,
+};
 use clap::{Args, Subcommand};
 use cli::clients::admin::Admin;
 use cli::clients::iam::{print_done, unless_dry_run};
@@ -21,6 +23,10 @@ pub enum EventTargetCommand {
     /// List the targets, with the events that wait for each
     #[command(visible_alias = "ls")]
     List(ReadArgs),
+    /// Let the buckets of a tenant send events to a target
+    Grant(TargetGrantArgs),
+    /// Take that right away; it is refused while one of the tenant's buckets names the target
+    Revoke(TargetGrantArgs),
     /// Remove a stored target
     #[command(visible_alias = "rm")]
     Remove {
@@ -29,6 +35,23 @@ pub enum EventTargetCommand {
         #[command(flatten)]
         change: ChangeArgs,
     },
+}
+
+#[derive(Args)]
+pub struct TargetGrantArgs {
+    /// The target's name
+    name: String,
+    /// The tenant's account, or * for all
+    account: String,
+    #[command(flatten)]
+    change: ChangeArgs,
+}
+
+impl TargetGrantArgs {
+    fn grant(&self) -> GrantEventTarget {
+        let dry_run = self.change.dry_run;
+        GrantEventTarget { name: self.name.clone(), account: self.account.clone(), granted: true, dry_run }
+    }
 }
 
 #[derive(Args)]
@@ -60,6 +83,10 @@ pub async fn run(platform: Platform, command: EventTargetCommand) -> Result<(), 
     match command {
         EventTargetCommand::Add(args) => add(&platform, args).await,
         EventTargetCommand::List(args) => list(&platform, &args).await,
+        EventTargetCommand::Grant(args) => change_grant(&platform, args.grant(), &args.change).await,
+        EventTargetCommand::Revoke(args) => {
+            change_grant(&platform, GrantEventTarget { granted: false, ..args.grant() }, &args.change).await
+        }
         EventTargetCommand::Remove { name, change } => remove(&platform, &name, &change).await,
     }
 }
@@ -94,6 +121,13 @@ async fn add(platform: &Platform, args: AddTargetArgs) -> Result<(), Failure> {
     print_done(&args.change, "target", &target.name, "stored")
 }
 
+async fn change_grant(platform: &Platform, request: GrantEventTarget, change: &ChangeArgs) -> Result<(), Failure> {
+    Admin::new(platform, &change.access)?.call_for_bytes(&request).await?;
+    let done = if request.granted { "granted" } else { "revoked" };
+    unless_dry_run(change, "target", &request.name, done)?;
+    print_done(change, "target", &request.name, done)
+}
+
 async fn remove(platform: &Platform, name: &str, change: &ChangeArgs) -> Result<(), Failure> {
     let admin = Admin::new(platform, &change.access)?;
     if change.dry_run
@@ -120,8 +154,9 @@ async fn list(platform: &Platform, args: &ReadArgs) -> Result<(), Failure> {
             target.waiting.to_string(),
             target.dropped.to_string(),
             target.url,
+            target.accounts.join(","),
         ]
     };
     let rows: Vec<Vec<String>> = listed.body.targets.into_iter().map(row).collect();
-    print_bytes(table(&["NAME", "KIND", "FROM", "WAITING", "DROPPED", "URL"], &rows).as_bytes())
+    print_bytes(table(&["NAME", "KIND", "FROM", "WAITING", "DROPPED", "URL", "TENANTS"], &rows).as_bytes())
 }

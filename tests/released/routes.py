@@ -64,6 +64,8 @@ def targets_and_groups(call: Recorder):
         return
     call("POST /v1/event-targets", {"name": "hook", "url": "http://127.0.0.1:1/"})
     call("GET /v1/event-targets")
+    call("POST /v1/event-targets/grants", {"name": "hook", "account": "*", "granted": True})
+    call("POST /v1/sign-in/names/release", {"name": "nobody"}, "error of an unknown name")
     call("POST /v1/event-targets/delete", {"name": "hook"})
     call.server.command("sign-in", "map", "oidc", "staff", "--role", "staff", "--operator")
     call("POST /v1/sign-in/groups", {"provider": "oidc", "group": "staff", "role": "staff"})

@@ -37,6 +37,8 @@ pub struct EventTarget {
     pub waiting: u64,
     /// The events that were dropped because too many were waiting.
     pub dropped: u64,
+    /// The tenants whose buckets may name it; `*` stands for all.
+    pub accounts: Vec<String>,
 }
 
 /// Stores a target for all nodes, in place of one of the same name. A broker must be reachable.
@@ -78,4 +80,19 @@ pub enum EventFormat {
 pub struct DeleteEventTarget {
     /// Its name.
     pub name: String,
+}
+
+/// Lets the buckets of a tenant name a target, or takes that right away. That is refused while one of them names it.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GrantEventTarget {
+    /// A stored target, or one in the nodes' configuration.
+    pub name: String,
+    /// The tenant's account, or `*` for all.
+    pub account: String,
+    /// False takes the grant away.
+    pub granted: bool,
+    /// Only check the request.
+    #[serde(default)]
+    pub dry_run: bool,
 }

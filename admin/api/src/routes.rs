@@ -27,6 +27,8 @@ pub const NO_ROUTE: &str = "no such admin resource";
 
 /// Allows a host to attach every volume and to mount every tree. Only the root account can grant it.
 pub const CONNECT_DIRECT: &str = "bixi:ConnectDirect";
+/// The action by which a policy denies the whole admin API to an operator who has signed in.
+pub const OPERATE: &str = "bixi:Operate";
 /// Allows reading a volume's bytes, also by a clone.
 pub const READ_VOLUME: &str = "bixi:ReadVolume";
 /// Allows deleting a volume's snapshot.
@@ -274,12 +276,16 @@ routes! {
     Root POST "/v1/sign-in/groups" sign_in::PutGroupMapping => 204 NoContent;
     /// Take a group's role away.
     Root POST "/v1/sign-in/groups/delete" sign_in::DeleteGroupMapping => 204 NoContent;
+    /// Free the name of a person who has signed in.
+    Root POST "/v1/sign-in/names/release" sign_in::ReleaseName => 204 NoContent;
     /// Test the providers through which people sign in.
     Root POST "/v1/sign-in/check" sign_in::CheckSignIn => 200 sign_in::SignInCheck;
     /// List the targets for events.
     Root GET "/v1/event-targets" event_targets::ListEventTargets => 200 event_targets::EventTargetList;
     /// Store a webhook or a broker as a target for events.
     Root POST "/v1/event-targets" event_targets::PutEventTarget => 204 NoContent;
+    /// Let a tenant's buckets name a target for events, or take that right away.
+    Root POST "/v1/event-targets/grants" event_targets::GrantEventTarget => 204 NoContent;
     /// Remove a stored target for events.
     Root POST "/v1/event-targets/delete" event_targets::DeleteEventTarget => 204 NoContent;
     /// List KMS keys.

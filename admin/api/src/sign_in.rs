@@ -90,6 +90,14 @@ pub struct DeleteGroupMapping {
     pub group: String,
 }
 
+/// Frees a name for the next person who signs in with it. That person gets all that policies give to the name.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ReleaseName {
+    /// The name, as the provider spells it.
+    pub name: String,
+}
+
 /// Tests the providers from the node that answers.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

@@ -82,6 +82,8 @@ pub struct TreeTotals {
     pub bucket: String,
     /// The account that owns it.
     pub account: String,
+    /// It is a standby's copy that has not arrived whole yet. The other fields are then empty.
+    pub incomplete: bool,
     /// Files and directories, without those that only snapshots hold.
     pub inodes: u64,
     /// Sessions that have it mounted.

@@ -3,6 +3,7 @@
 pub mod keys;
 mod operator_settings;
 pub mod sealing;
+mod sign_in_names;
 
 use std::cell::RefCell;
 use std::num::NonZeroUsize;

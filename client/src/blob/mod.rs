@@ -88,6 +88,11 @@ impl Blobs {
         });
     }
 
+    /// Appends nothing more to the open chunks, so that what failed writes have left in them can be reclaimed.
+    pub fn release_chunks(&self) {
+        self.0.writer.release_chunks(|_| true);
+    }
+
     pub fn reader(&self) -> &ChunkReader {
         &self.0.reader
     }

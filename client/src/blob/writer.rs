@@ -30,6 +30,9 @@ const APPENDS_MAX: usize = 4;
 const LARGE_STATE_INLINE_MAX: usize = 256;
 /// Payloads up to this are packed with others.
 const PACK_MAX: usize = 256 << 10;
+/// So many pieces in a row that are shorter than the next constant are joined.
+const TINY_PIECES_MAX: usize = 256;
+const TINY_PIECE_LEN: usize = 256;
 
 type Stored = Result<(Extent, Pin), WriteError>;
 
@@ -96,6 +99,9 @@ impl BlobWriter {
         self.written += data.len() as u64;
         self.pending_len += data.len();
         self.pending.push_back(data);
+        if self.pending.len() >= TINY_PIECES_MAX {
+            self.join_tiny_pieces();
+        }
         if self.pending_len >= PACK_MAX && self.unit == 0 {
             self.unit = self.unit_len().await?;
         }
@@ -194,6 +200,14 @@ impl BlobWriter {
             let inline = self.take(len);
             return Ok((NewBody { inline, extents: Vec::new(), size: self.written, encryption }, Vec::new()));
         }
+        self.flush().await?;
+        let extents = join_neighbours(self.extents.values()).into_iter().map(ExtentRow::from).collect();
+        Ok((NewBody { inline: Bytes::new(), extents, size: self.written, encryption }, self.pins))
+    }
+
+    /// Stores all that is buffered, so that the writer holds no bytes. Each call may add two extents.
+    #[boxed(?Send)]
+    pub async fn flush(&mut self) -> Result<(), ObjectError> {
         let policy = self.policy;
         if let Redundancy::Erasure { .. } = policy.policy {
             let stripe = self.context.writer.stripe_len(self.partition, policy).await?;
@@ -218,11 +232,24 @@ impl BlobWriter {
             };
             self.keep(logical, extent, pin);
         }
+        self.settle().await.map(drop)
+    }
+
+    /// Waits for the appends in flight, and returns the number of bytes that are still buffered.
+    pub async fn settle(&mut self) -> Result<usize, ObjectError> {
         while !self.running.is_empty() {
             self.reap().await?;
         }
-        let extents = join_neighbours(self.extents.values()).into_iter().map(ExtentRow::from).collect();
-        Ok((NewBody { inline: Bytes::new(), extents, size: self.written, encryption }, self.pins))
+        Ok(self.pending_len)
+    }
+
+    /// Each piece has an overhead, and may keep a larger buffer alive.
+    fn join_tiny_pieces(&mut self) {
+        let first = self.pending.len() - TINY_PIECES_MAX;
+        if self.pending.range(first..).rev().all(|piece| piece.len() < TINY_PIECE_LEN) {
+            let joined = Vec::from_iter(self.pending.drain(first..)).concat();
+            self.pending.push_back(joined.into());
+        }
     }
 }
 

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
-use proto::object_edits::{AppendObject, RenameObject, SeenObject};
+use proto::level;
+use proto::object_edits::{AppendObject, RenameObject, SeenAccess, SeenObject};
 use proto::operations::Body;
 use proto::query::AskObject;
 use proto::rows::RenameToken;
@@ -45,7 +46,7 @@ impl Objects {
         terms: Renaming,
     ) -> Result<ObjectInfo, ObjectError> {
         let command = Body::RenameObject(RenameObject {
-            source: seen(source),
+            source: self.seen(source).await?,
             key: key.as_str().to_owned(),
             conditions: convert::conditions(&terms.conditions),
             encryption: terms.encryption,
@@ -67,8 +68,24 @@ impl Objects {
         let key = ObjectKey::new(&object.key).map_err(|error| ObjectError::Invalid(error.to_string()))?;
         // The pins keep the chunks from being reclaimed until the command is applied.
         let (body, _pins) = writer.finish().await?;
-        let append = AppendObject { target: seen(object), body, etag, checksums: convert::pairs(checksums) };
+        let append =
+            AppendObject { target: self.seen(object).await?, body, etag, checksums: convert::pairs(checksums) };
         committed(bucket, &key, self.command_in(bucket, &Body::AppendObject(append)).await?.object)
+    }
+
+    async fn seen(&self, object: &ObjectInfo) -> Result<SeenObject, ObjectError> {
+        Ok(SeenObject {
+            version: object.reference.clone(),
+            etag: object.meta.etag.clone(),
+            encryption: object.meta.encryption.clone(),
+            storage_class: object.meta.storage_class.clone(),
+            access: self.seen_access(object).await?,
+        })
+    }
+
+    pub(super) async fn seen_access(&self, object: &ObjectInfo) -> Result<Option<Box<SeenAccess>>, ObjectError> {
+        let access = || Box::new(SeenAccess { tags: convert::pairs(&object.meta.tags), acl: object.meta.acl.clone() });
+        Ok(self.has_level(level::JUDGED_EDITS).await?.then(access))
     }
 }
 
@@ -76,14 +93,5 @@ impl ObjectInfo {
     /// The part number with which appended bytes are encrypted. A reader requires that the numbers rise.
     pub fn next_encrypted_part(&self) -> u32 {
         self.body.last_encrypted_part() + 1
-    }
-}
-
-fn seen(object: &ObjectInfo) -> SeenObject {
-    SeenObject {
-        version: object.reference.clone(),
-        etag: object.meta.etag.clone(),
-        encryption: object.meta.encryption.clone(),
-        storage_class: object.meta.storage_class.clone(),
     }
 }

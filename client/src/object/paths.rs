@@ -7,7 +7,7 @@ use proto::operations::Body;
 use proto::tree::paths::{AskPath, ChangePath, PathChange, PathView};
 
 use super::Objects;
-use super::api::BucketInfo;
+use super::api::{BucketInfo, ObjectInfo};
 use crate::error::ObjectError;
 
 impl Objects {
@@ -44,7 +44,27 @@ impl Objects {
         if_inode: Option<u64>,
         change: PathChange,
     ) -> Result<Option<u64>, ObjectError> {
-        let command = ChangePath { bucket: tree.id.0, path: path.to_owned(), if_inode, change: Some(change) };
+        let command =
+            ChangePath { bucket: tree.id.0, path: path.to_owned(), if_inode, change: Some(change), if_access: None };
+        Ok(self.command_in(tree, &Body::ChangePath(command)).await?.object.map(|file| file.size))
+    }
+
+    /// The same for a file on whose tags and grants the change was judged. It is `Replaced` too if those have changed.
+    #[boxed(?Send)]
+    pub async fn change_file(
+        &self,
+        tree: &BucketInfo,
+        file: &ObjectInfo,
+        inode: u64,
+        change: PathChange,
+    ) -> Result<Option<u64>, ObjectError> {
+        let command = ChangePath {
+            bucket: tree.id.0,
+            path: file.key.clone(),
+            if_inode: Some(inode),
+            change: Some(change),
+            if_access: self.seen_access(file).await?,
+        };
         Ok(self.command_in(tree, &Body::ChangePath(command)).await?.object.map(|file| file.size))
     }
 }

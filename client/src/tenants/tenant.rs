@@ -12,8 +12,6 @@ use platform::shared::Shared;
 use proto::ledger::{Amounts, ResourceKind};
 use proto::tenant::{Allowance, Rates};
 use tokio::sync::Notify;
-use types::checksum::crc64;
-use types::names::ROOT_ACCOUNT;
 
 use super::fair_share::REQUEST_COST;
 use super::gate::{Charge, Gate, PendingAdmission, WAIT_MAX};
@@ -65,11 +63,7 @@ pub struct MeteredRequest {
 
 impl Tenant {
     pub(super) fn new(name: &str, is_account: bool, wake_pacer: Arc<Notify>) -> Tenant {
-        let holder = match name {
-            "" => Holder::Unknown,
-            ROOT_ACCOUNT => Holder::Operator,
-            name => Holder::Tenant(crc64(name.as_bytes())),
-        };
+        let holder = Holder::of_account(name);
         Tenant {
             name: name.to_owned(),
             holder,

@@ -10,6 +10,7 @@ use client::file::mount::Mount;
 use client::trees::Result;
 use lru::LruCache;
 use platform::clock::Instant;
+use platform::fair_budget::Holder;
 
 use super::slow_reads::SlowReads;
 
@@ -21,13 +22,20 @@ pub(super) struct OpenTree {
     pub mount: Mount,
     /// Shared by all trees.
     pub slow_reads: Rc<SlowReads>,
+    /// Its account among those reads. The root account has a share like any other there.
+    pub holder: Holder,
     /// By inode, each with the time of its last use.
     files: RefCell<LruCache<u64, (Rc<Handle>, Instant)>>,
 }
 
 impl OpenTree {
-    pub fn new(mount: Mount, slow_reads: Rc<SlowReads>) -> OpenTree {
-        OpenTree { mount, slow_reads, files: RefCell::new(LruCache::new(OPEN_FILES_MAX)) }
+    pub fn new(mount: Mount, slow_reads: Rc<SlowReads>, account: &str) -> OpenTree {
+        OpenTree {
+            mount,
+            slow_reads,
+            holder: Holder::named(account),
+            files: RefCell::new(LruCache::new(OPEN_FILES_MAX)),
+        }
     }
 
     pub async fn open(&self, inode: u64) -> Result<Rc<Handle>> {

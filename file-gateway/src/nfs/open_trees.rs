@@ -104,7 +104,9 @@ impl OpenTrees {
         }
         let mount =
             Mount::start_with_stalls(self.tree(bucket), self.objects.blobs().clone(), self.stalls.clone()).await?;
-        let tree = Rc::new(OpenTree::new(mount, Rc::clone(&self.slow_reads)));
+        let listed = self.objects.list_buckets(None).await.unwrap_or_default();
+        let owner = listed.into_iter().find(|one| one.id == bucket).unwrap_or_default().owner;
+        let tree = Rc::new(OpenTree::new(mount, Rc::clone(&self.slow_reads), &owner));
         self.active.borrow_mut().insert(bucket, (Rc::clone(&tree), self.now()));
         Ok(tree)
     }

@@ -2,17 +2,19 @@
 //! for them if that is still running.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::num::NonZeroUsize;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use lru::LruCache;
 use platform::clock::{Clock, Instant};
+use platform::fair_budget::Holder;
 use tokio::sync::OnceCell;
 
-const REPLIES_MAX: NonZeroUsize = NonZeroUsize::new(16_384).unwrap();
+/// Beyond this number, the account with the most replies loses its oldest.
+const REPLIES_MAX: usize = 16_384;
 /// Twice the time after which Linux retransmits.
 const KEPT_FOR: Duration = Duration::from_secs(120);
 /// Covers two handles with their names, but not the data of a large write.
@@ -37,26 +39,65 @@ type Slot = Rc<OnceCell<(Bytes, Instant)>>;
 
 pub(super) struct ReplyCache {
     clock: Clock,
-    slots: RefCell<LruCache<CallKey, Slot>>,
+    slots: RefCell<Slots>,
+}
+
+#[derive(Default)]
+struct Slots {
+    by_holder: BTreeMap<Holder, LruCache<CallKey, Slot>>,
+    count: usize,
 }
 
 impl ReplyCache {
     pub fn new(clock: Clock) -> ReplyCache {
-        ReplyCache { clock, slots: RefCell::new(LruCache::new(REPLIES_MAX)) }
+        ReplyCache { clock, slots: RefCell::default() }
     }
 
     /// A run that is abandoned (`None`) leaves no results, so a retransmission runs again.
-    pub async fn run_once(&self, key: CallKey, run: impl Future<Output = Option<Bytes>>) -> Option<Bytes> {
+    pub async fn run_once(
+        &self,
+        holder: Holder,
+        key: CallKey,
+        run: impl Future<Output = Option<Bytes>>,
+    ) -> Option<Bytes> {
         let timed = async || run.await.map(|results| (results, self.clock.now())).ok_or(());
-        self.slot(key).get_or_try_init(timed).await.ok().map(|(results, _)| results.clone())
+        self.slot(holder, key).get_or_try_init(timed).await.ok().map(|(results, _)| results.clone())
     }
 
-    fn slot(&self, key: CallKey) -> Slot {
+    fn slot(&self, holder: Holder, key: CallKey) -> Slot {
         let mut slots = self.slots.borrow_mut();
-        let slot = slots.get_or_insert_mut(key, Slot::default);
+        let slot = slots.get_or_insert(holder, key);
         if slot.get().is_some_and(|(_, finished)| self.clock.now().saturating_since(*finished) > KEPT_FOR) {
             *slot = Slot::default();
         }
         Rc::clone(slot)
+    }
+}
+
+impl Slots {
+    fn get_or_insert(&mut self, holder: Holder, key: CallKey) -> &mut Slot {
+        if !self.by_holder.get(&holder).is_some_and(|own| own.contains(&key)) {
+            if self.count < REPLIES_MAX {
+                self.count += 1;
+            } else if let Some(largest) = self.by_holder.values_mut().max_by_key(|own| own.len()) {
+                largest.pop_lru();
+            }
+        }
+        self.by_holder.entry(holder).or_insert_with(LruCache::unbounded).get_or_insert_mut(key, Slot::default)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_busy_account_pushes_out_only_its_own_replies() {
+        let key = |xid| CallKey { client: [127, 0, 0, 1].into(), xid, procedure: 0, uid: 0, digest: [0; 32] };
+        let mut slots = Slots::default();
+        let modest = Rc::clone(slots.get_or_insert(Holder::Tenant(1), key(0)));
+        (1..=2 * REPLIES_MAX as u32).for_each(|xid| _ = slots.get_or_insert(Holder::Tenant(2), key(xid)));
+        assert!(Rc::ptr_eq(&modest, slots.get_or_insert(Holder::Tenant(1), key(0))));
+        assert_eq!(slots.by_holder.values().map(LruCache::len).sum::<usize>(), REPLIES_MAX);
     }
 }

@@ -91,7 +91,7 @@ impl Service {
                 let results = if is_change {
                     let digest = reply_cache::digest(&call.arguments);
                     let key = CallKey { client: peer.address, xid, procedure: number as u32, uid, digest };
-                    self.replies.run_once(key, encoded).await?
+                    self.replies.run_once(metered.holder(), key, encoded).await?
                 } else {
                     encoded.await?
                 };

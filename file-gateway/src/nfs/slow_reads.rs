@@ -13,20 +13,20 @@ use client::file::handle::Handle;
 use client::trees::{Result, TreeClient};
 use platform::Platform;
 use platform::clock::Instant;
+use platform::fair_budget::{FairBudget, Holder, Portion};
 use platform::tasks::{TaskHandle, pin_in_place};
 use proto::tree::errno::Errno;
 use proto::tree::query::{AskMap, Question};
 use proto::tree::rows::Time;
-use tokio::sync::Semaphore;
 use types::ids::BucketId;
 
 const SLOW_AFTER: Duration = Duration::from_secs(1);
 /// While no further call may wait, a remote is known to be slow, and hundreds of reads may be queued on one connection.
 const SLOW_AFTER_IF_CROWDED: Duration = Duration::from_millis(100);
-/// Half of the calls that one connection may have in flight.
-const WAITING_CALLS_MAX: usize = 16;
-/// Each may hold the bytes of one READ. A read beyond this number is dropped, and begins anew when its client tries again.
-const DEFERRED_MAX: usize = 128;
+/// An account gets half of these, which is half of the calls that one connection may have in flight.
+const WAITING_CALLS_MAX: usize = 32;
+/// Each may hold the bytes of one READ. A read beyond its account's share is dropped, and begins anew when its client tries again.
+const DEFERRED_MAX: usize = 256;
 /// Linux pauses for at most 15 seconds between two attempts.
 const KEPT: Duration = Duration::from_secs(20);
 
@@ -45,36 +45,49 @@ pub(super) struct WantedBytes {
 struct DeferredRead {
     task: TaskHandle<Result<Bytes>>,
     expires: Instant,
+    _place: Portion,
 }
 
 /// The slow reads of one gateway.
 pub(super) struct SlowReads {
     platform: Platform,
-    waiting_calls: Semaphore,
+    waiting_calls: FairBudget,
+    deferred_places: FairBudget,
     deferred: RefCell<BTreeMap<WantedBytes, DeferredRead>>,
 }
 
 impl SlowReads {
     pub fn new(platform: Platform) -> SlowReads {
-        SlowReads { platform, waiting_calls: Semaphore::new(WAITING_CALLS_MAX), deferred: RefCell::default() }
+        SlowReads {
+            platform,
+            waiting_calls: FairBudget::new(WAITING_CALLS_MAX),
+            deferred_places: FairBudget::new(DEFERRED_MAX),
+            deferred: RefCell::default(),
+        }
     }
 
     /// Returns `None` if the client is to try again later. The caller has checked that it may read the file.
-    pub async fn read(&self, tree: &TreeClient, file: Rc<Handle>, wanted: WantedBytes) -> Result<Option<Bytes>> {
+    pub async fn read(
+        &self,
+        holder: Holder,
+        tree: &TreeClient,
+        file: Rc<Handle>,
+        wanted: WantedBytes,
+    ) -> Result<Option<Bytes>> {
         let earlier = self.deferred.borrow_mut().remove(&wanted);
         if let Some(earlier) = earlier {
-            return self.wait_or_defer(wanted, earlier.task).await;
+            return self.wait_or_defer(holder, wanted, earlier.task).await;
         }
         let mut reading = pin_in_place(|| async move { file.read(wanted.offset, wanted.len as usize).await });
         let waits_for_remote = async {
-            let is_crowded = self.waiting_calls.available_permits() == 0;
+            let is_crowded = self.waiting_calls.try_take(holder, 1).is_none();
             self.platform.clock().sleep(if is_crowded { SLOW_AFTER_IF_CROWDED } else { SLOW_AFTER }).await;
             Box::pin(is_cold(tree, wanted)).await
         };
         tokio::select! {
             biased;
             bytes = &mut reading => bytes.map(Some),
-            true = waits_for_remote => self.wait_or_defer(wanted, self.platform.tasks().spawn(reading)).await,
+            true = waits_for_remote => self.wait_or_defer(holder, wanted, self.platform.tasks().spawn(reading)).await,
         }
     }
 
@@ -84,14 +97,19 @@ impl SlowReads {
         deferred.extract_if(.., |_, read| read.expires <= now).for_each(|(_, read)| read.task.abort());
     }
 
-    async fn wait_or_defer(&self, wanted: WantedBytes, task: TaskHandle<Result<Bytes>>) -> Result<Option<Bytes>> {
-        let permit = self.waiting_calls.try_acquire();
-        if permit.is_ok() || task.is_finished() {
+    async fn wait_or_defer(
+        &self,
+        holder: Holder,
+        wanted: WantedBytes,
+        task: TaskHandle<Result<Bytes>>,
+    ) -> Result<Option<Bytes>> {
+        let permit = self.waiting_calls.try_take(holder, 1);
+        if permit.is_some() || task.is_finished() {
             return task.await.map_err(|_| Errno::Io)?.map(Some);
         }
         let mut deferred = self.deferred.borrow_mut();
-        if deferred.len() < DEFERRED_MAX && !deferred.contains_key(&wanted) {
-            deferred.insert(wanted, DeferredRead { task, expires: self.platform.clock().now() + KEPT });
+        if let Some(place) = self.deferred_places.try_take(holder, 1).filter(|_| !deferred.contains_key(&wanted)) {
+            deferred.insert(wanted, DeferredRead { task, expires: self.platform.clock().now() + KEPT, _place: place });
         } else {
             task.abort();
         }

@@ -19,6 +19,8 @@ const START_TLS: &str = "1.3.6.1.4.1.1466.20037";
 pub const NO_ATTRIBUTE: &str = "1.1";
 const ONLY_BASE: u8 = 0;
 const WHOLE_SUBTREE: u8 = 2;
+const NO_SUCH_OBJECT: u32 = 32;
+const INSUFFICIENT_RIGHTS: u32 = 50;
 const INVALID_CREDENTIALS: u32 = 49;
 /// The most bytes that one operation takes from the directory: the names of some ten thousand groups.
 const ANSWER_LEN_MAX: usize = 4 << 20;
@@ -97,6 +99,15 @@ impl LdapConnection {
     #[boxed(?Send)]
     pub async fn require_entry(&mut self, dn: &str) -> Result<(), LdapError> {
         self.call(SEARCH, &search_fields(dn, ONLY_BASE, SearchFilter::everything(), NO_ATTRIBUTE)).await.map(drop)
+    }
+
+    /// The first value of one attribute of an entry, if it has one that this connection may see.
+    #[boxed(?Send)]
+    pub async fn attribute(&mut self, dn: &str, attribute: &str) -> Result<Option<Vec<u8>>, LdapError> {
+        match self.call(SEARCH, &search_fields(dn, ONLY_BASE, SearchFilter::everything(), attribute)).await {
+            Err(LdapError::Refused { code: NO_SUCH_OBJECT | INSUFFICIENT_RIGHTS, .. }) => Ok(None),
+            entries => Ok(entries?.pop().and_then(|entry| entry.value)),
+        }
     }
 
     async fn call(&mut self, operation: u8, fields: &[Vec<u8>]) -> Result<Vec<DirectoryEntry>, LdapError> {

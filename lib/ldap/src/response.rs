@@ -19,7 +19,7 @@ pub enum LdapResponse {
 pub struct DirectoryEntry {
     pub dn: String,
     /// The first value of the attribute that the search has asked for.
-    pub value: Option<String>,
+    pub value: Option<Vec<u8>>,
 }
 
 impl LdapResponse {
@@ -46,10 +46,10 @@ impl LdapResponse {
     }
 }
 
-fn first_value(mut fields: &[u8]) -> Option<String> {
+fn first_value(mut fields: &[u8]) -> Option<Vec<u8>> {
     let mut attribute = take(&mut take(&mut fields, SEQUENCE)?, SEQUENCE)?;
     let _name = take(&mut attribute, OCTETS)?;
-    take_text(&mut take(&mut attribute, SET)?)
+    take(&mut take(&mut attribute, SET)?, OCTETS).map(<[u8]>::to_vec)
 }
 
 fn take_text(bytes: &mut &[u8]) -> Option<String> {

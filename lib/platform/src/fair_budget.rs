@@ -48,6 +48,21 @@ struct BudgetWaiter {
     granted: oneshot::Sender<Portion>,
 }
 
+impl Holder {
+    /// A tenant by any name that tells it from the others.
+    pub fn named(name: &str) -> Holder {
+        Holder::Tenant(types::checksum::crc64(name.as_bytes()))
+    }
+
+    pub fn of_account(account: &str) -> Holder {
+        match account {
+            "" => Holder::Unknown,
+            types::names::ROOT_ACCOUNT => Holder::Operator,
+            name => Holder::named(name),
+        }
+    }
+}
+
 impl FairBudget {
     pub fn new(capacity: usize) -> FairBudget {
         FairBudget::with_factor(capacity, 1)
@@ -74,6 +89,21 @@ impl FairBudget {
         self.0.lock().used
     }
 
+    pub fn capacity(&self) -> usize {
+        self.0.lock().capacity
+    }
+
+    /// The most that a holder gets in several portions, while no other holds anything.
+    pub fn share_max(&self, holder: Holder) -> usize {
+        let state = self.0.lock();
+        let of_factor = |factor: usize| state.capacity / (factor + 1) * factor;
+        match holder {
+            Holder::Operator if state.has_tenants => of_factor(OPERATOR_FACTOR),
+            Holder::Operator => state.capacity,
+            Holder::Unknown | Holder::Tenant(_) => of_factor(state.tenant_factor).min(state.of_tenant_max),
+        }
+    }
+
     pub fn largest_holder(&self) -> Holder {
         self.0.lock().held.iter().max_by_key(|(_, held)| **held).map(|(holder, _)| *holder).unwrap_or_default()
     }
@@ -98,6 +128,11 @@ impl FairBudget {
         let _serves_others = self.portion(holder, 0);
         let portion = grant.await;
         portion.expect("a waiter leaves the queue only with its portion")
+    }
+
+    /// A portion of nothing, which can grow.
+    pub fn empty_portion(&self, holder: Holder) -> Portion {
+        self.portion(holder, 0)
     }
 
     fn portion(&self, holder: Holder, amount: usize) -> Portion {
@@ -150,6 +185,33 @@ impl BudgetState {
 }
 
 impl Portion {
+    pub fn amount(&self) -> usize {
+        self.amount
+    }
+
+    /// Makes it at least `amount`, if the holder's share has room for that and for `headroom` more.
+    pub fn try_grow(&mut self, amount: usize, headroom: usize) -> bool {
+        let Some(more @ 1..) = amount.checked_sub(self.amount) else { return true };
+        self.budget.try_take(self.holder, more + headroom).map(|taken| self.absorb(taken, amount)).is_some()
+    }
+
+    /// Whether the holder could take this much more now.
+    pub fn has_room_beside(&self, amount: usize) -> bool {
+        self.budget.try_take(self.holder, amount).is_some()
+    }
+
+    /// Gives back what is above `amount`.
+    pub fn shrink(&mut self, amount: usize) {
+        let rest = self.amount.saturating_sub(amount);
+        self.amount -= rest;
+        drop(self.budget.portion(self.holder, rest));
+    }
+
+    fn absorb(&mut self, mut taken: Portion, amount: usize) {
+        taken.amount -= amount - self.amount;
+        self.amount = amount;
+    }
+
     /// Holds this portion until the last copy of the bytes is dropped.
     pub fn tie_to(self, bytes: bytes::Bytes) -> bytes::Bytes {
         bytes::Bytes::from_owner(TiedBytes { bytes, _portion: self })

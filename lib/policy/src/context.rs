@@ -47,7 +47,7 @@ impl Context for CopyContext<'_> {
     }
 
     fn is_outdated(&self, key: &ConditionKey) -> bool {
-        self.has_old_tags && key.name == "s3:existingobjecttag/"
+        self.has_old_tags && key.name == "s3:existingobjecttag/" || self.request.is_outdated(key)
     }
 
     fn source_resources(&self) -> &[String] {

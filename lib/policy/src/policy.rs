@@ -180,6 +180,17 @@ impl Policy {
         conditions.flat_map(Condition::keys).any(|key| key.name == name)
     }
 
+    /// Whether it has a Deny for sessions by the time of their issue that concerns a session of this time, which is in ISO 8601.
+    pub fn revokes_session(&self, issued: &str) -> bool {
+        let key = ConditionKey::new("aws:TokenIssueTime");
+        let context = vec![(key.clone(), issued.to_owned())];
+        let evaluation = Evaluation::new(&context);
+        self.statements.iter().filter(|statement| !statement.allows).any(|statement| {
+            let mut on_time = statement.conditions.iter().filter(|condition| condition.key == key).peekable();
+            on_time.peek().is_some() && on_time.all(|condition| condition.holds(&evaluation))
+        })
+    }
+
     /// Whether it allows something to everybody without confining that to fixed callers or networks.
     pub fn is_public(&self) -> bool {
         self.statements.iter().any(|statement| {

@@ -121,6 +121,9 @@ pub struct UsageRow {
     /// Of a tenant's account: [`AccountStorage::bytes`], which its quota covers too. Since feature level 18.
     #[prost(uint64, optional, tag = "7")]
     pub other_bytes: Option<u64>,
+    /// Of an account: what its buckets and volumes in a drill hold, with the same quota. Since feature level 39.
+    #[prost(message, optional, boxed, tag = "8")]
+    pub in_drill: Option<Box<UsageRow>>,
 }
 
 impl UsageRow {
@@ -180,6 +183,8 @@ pub struct BucketUsage {
     pub row: UsageRow,
     #[prost(bool, tag = "3")]
     pub is_trashed: bool,
+    #[prost(enumeration = "crate::standing::Standing", tag = "4")]
+    pub standing: i32,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]

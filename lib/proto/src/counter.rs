@@ -69,6 +69,7 @@ counters! {
     BlobReferences = "references to a blob", u64, up Wraps, down Wraps;
     BucketUsage = "objects and bytes in a bucket", u64, up Saturates, down Saturates;
     AccountUsage = "objects and bytes of an account", u64, up Saturates, down Saturates;
+    WaitingEvents = "waiting events of an account", u64, up Saturates, down Saturates;
     Holds = "holds in a bucket", u64, up Wraps, down Wraps until SATURATING_COUNTERS;
     SnapshotBytes = "bytes that only snapshots hold", u64, up Saturates, down Saturates;
     SnapshotClones = "clones of a snapshot", u32, up Wraps, down Saturates until SATURATING_COUNTERS;

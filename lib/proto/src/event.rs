@@ -111,6 +111,9 @@ pub struct EventRow {
     /// Since feature level 13.
     #[prost(message, repeated, tag = "12")]
     pub user_metadata: Vec<Pair>,
+    /// It takes a place in the share of its bucket's account. Since feature level 39.
+    #[prost(bool, tag = "13")]
+    pub is_counted: bool,
 }
 
 /// The queue of a target.
@@ -125,6 +128,16 @@ pub struct EventQueueRow {
     /// The number of events that were dropped because the queue was full.
     #[prost(uint64, tag = "3")]
     pub dropped: u64,
+    /// The waiting events of all tenants. Since feature level 39.
+    #[prost(uint64, tag = "4")]
+    pub of_tenants: u64,
+}
+
+/// The events of one account that wait for a target. Since feature level 39.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct EventShareRow {
+    #[prost(uint64, tag = "1")]
+    pub waiting: u64,
 }
 
 /// The oldest events of a target. One gateway at a time gets them.

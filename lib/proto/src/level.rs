@@ -44,10 +44,11 @@
 //! | 36 | groups of volumes, root keys, and the trash and clones of each account have indexes; a volume leaves its group when it changes its account, or when the group ends while it is in the trash |
 //! | 37 | the clones of each bucket, the KMS keys that it has used, and retired KMS keys have indexes; the blobs of huge files are released by pages |
 //! | 38 | a move gives up bytes that no shard has; a volume's records repeat the ranges of the one before, and its index knows doubtful ranges; a directory's small files have second copies; the leader stores the progress of periodic checks, and marks expanded chunks |
+//! | 39 | edits name the tags and grants that they were judged on; names of those who sign in are bound; a drill has its own count of each quota; accounts have shares of event queues and streams; an undone transfer of a volume frees its chunks |
 
 pub const FIRST: u64 = 1;
 /// The level of this version.
-pub const CURRENT: u64 = 38;
+pub const CURRENT: u64 = 39;
 /// From this level on chunks are transcoded, redundancy can be changed and buckets go to the trash.
 pub const TRANSCODE: u64 = 2;
 /// From this level on there are volumes.
@@ -205,5 +206,17 @@ pub const KEY_AND_CLONE_INDEXES: u64 = 37;
 pub const BOUNDED_FILE_DELETES: u64 = 37;
 /// From this level on a move gives up the bytes that no shard has, and volumes can tell which blocks a lost record has changed.
 pub const BOUNDED_DAMAGE: u64 = 38;
+/// From this level on a rename, an append or a truncation is refused if the tags or grants of its object have changed since they were judged.
+pub const JUDGED_EDITS: u64 = 39;
+/// From this level on the name of a person who signs in belongs to the first subject that has had it.
+pub const BOUND_NAMES: u64 = 39;
+/// From this level on a drill has a count of its own against an account's quota, and a standby counts an object with appends once.
+pub const STANDINGS: u64 = 39;
+/// From this level on accounts have shares of a target's events and of a remote's streams, and a tenant needs a grant for a target.
+pub const SHARED_QUEUES: u64 = 39;
+/// From this level on a site learns which mappings of groups and storage classes the other one has.
+pub const SITE_SETTINGS: u64 = 39;
+/// From this level on a standby frees the chunks of a volume's transfer when it undoes that.
+pub const UNDONE_VOLUMES_FREED: u64 = 39;
 /// The feature level that is assumed for a mount which does not report one. Only one release had such mounts.
 pub const OF_FIRST_MOUNTS: u64 = 12;

@@ -5,6 +5,7 @@
 use prost::Message;
 use prost::bytes::Bytes;
 
+use crate::level;
 use crate::meta::{Conditions, NewBody};
 use crate::rows::{ObjectRow, Pair, RenameToken};
 use crate::version::VersionRef;
@@ -24,6 +25,18 @@ pub struct SeenObject {
     pub encryption: Bytes,
     #[prost(string, tag = "4")]
     pub storage_class: String,
+    /// Since feature level 39.
+    #[prost(message, optional, boxed, tag = "5")]
+    pub access: Option<Box<SeenAccess>>,
+}
+
+/// The tags and grants of an object, on which the sender's right to change its bytes or its key was judged.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct SeenAccess {
+    #[prost(message, repeated, tag = "1")]
+    pub tags: Vec<Pair>,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub acl: Bytes,
 }
 
 /// Gives an object another key in its bucket.
@@ -64,5 +77,17 @@ impl SeenObject {
             && self.etag == row.meta.etag
             && self.encryption == row.meta.encryption
             && self.storage_class == row.meta.storage_class
+            && self.access.as_ref().is_none_or(|access| access.matches(row))
+    }
+
+    pub(crate) fn level(&self) -> u64 {
+        if self.access.is_some() { level::JUDGED_EDITS } else { level::OBJECT_EDITS }
+    }
+}
+
+impl SeenAccess {
+    pub fn matches(&self, row: &ObjectRow) -> bool {
+        let tags = &row.meta.tags;
+        self.acl == row.meta.acl && self.tags.len() == tags.len() && self.tags.iter().all(|tag| tags.contains(tag))
     }
 }

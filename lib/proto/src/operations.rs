@@ -22,8 +22,8 @@ use crate::tree::paths::{AskPath, ChangePath, PathChange};
 use crate::tree::query::{AskCheck, AskTree};
 use crate::{account, background, backup, bucket_snapshot, class, encryption, event, lifecycle, members, meta};
 use crate::{
-    damage, export, ledger, nfs, object_edits, operator_setting, remote, root_key, sealing, site, snapshot_request,
-    space, tenant, trash, version, volume,
+    damage, export, ledger, nfs, object_edits, operator_setting, remote, root_key, sealing, sign_in, site,
+    snapshot_request, space, tenant, trash, version, volume,
 };
 
 operations! {
@@ -131,9 +131,9 @@ operations! {
         ConfigureBucket(bucket::ConfigureBucket) = 90 as body => level_of_settings(&body.settings), GATEWAY, ALWAYS,
             Bucket(body.bucket());
         CopyObject(version::CopyObject) = 93 as body => level::S3_SETTINGS, GATEWAY, GROWS, Bucket(body.bucket());
-        RenameObject(object_edits::RenameObject) = 210 as body => level::OBJECT_EDITS, GATEWAY, GROWS,
+        RenameObject(object_edits::RenameObject) = 210 as body => body.source.level(), GATEWAY, GROWS,
             Bucket(body.source.version.bucket());
-        AppendObject(object_edits::AppendObject) = 211 as body => level::OBJECT_EDITS, GATEWAY, GROWS,
+        AppendObject(object_edits::AppendObject) = 211 as body => body.target.level(), GATEWAY, GROWS,
             Bucket(body.target.version.bucket());
         UpdateObject(version::UpdateObject) = 94 as body => level::S3_SETTINGS, GATEWAY, ALWAYS,
             Bucket(body.target.bucket());
@@ -143,7 +143,9 @@ operations! {
             => if body.device() == DeviceClass::Unknown { level::S3_SETTINGS } else { level::DEVICE_CLASSES }, GATEWAY, ALWAYS,
             NoDataset;
         AcknowledgeEvents(event::AcknowledgeEvents) = 99 => level::S3_SETTINGS, GATEWAY, ALWAYS, NoDataset;
-        PutOperatorSetting(operator_setting::OperatorSetting) = 212 => level::OPERATOR_SETTINGS, GATEWAY, ALWAYS, NoDataset;
+        BindName(sign_in::BindName) = 232 => level::BOUND_NAMES, GATEWAY, ALWAYS, NoDataset;
+        ReleaseName(sign_in::ReleaseName) = 233 => level::BOUND_NAMES, GATEWAY, ALWAYS, NoDataset;
+        PutOperatorSetting(operator_setting::OperatorSetting) = 212 as body => body.level(), GATEWAY, ALWAYS, NoDataset;
         CountUsage(bucket::CountUsage) = 91 => level::S3_SETTINGS, LEADER, ALWAYS, NoDataset;
         RunLifecycle(lifecycle::RunLifecycle) = 95 as body => level::S3_SETTINGS, LEADER, ALWAYS, Bucket(body.bucket());
         StoreClock(lifecycle::StoreClock) = 98 => level::S3_SETTINGS, LEADER, ALWAYS, NoDataset;
@@ -244,7 +246,7 @@ operations! {
         ManageTree(change::ManageTree) = 81 as body
             => body.action.as_ref().map_or(level::TREES, Action::level), MOUNTS, ALWAYS, effects_of_managing(body);
         ChangePath(ChangePath) = 84 as body
-            => level::TREE_PATHS, GATEWAY, matches!(body.change, Some(PathChange::MakeDirectories(_))), Bucket(body.bucket());
+            => body.level(), GATEWAY, matches!(body.change, Some(PathChange::MakeDirectories(_))), Bucket(body.bucket());
         MaintainTree(change::MaintainTree) = 82 => level::TREES, LEADER, ALWAYS, NoDataset;
         // A mount has already acknowledged these changes to applications, so they are accepted even if the metadata's
         // disk is full. A full disk ends the delegations instead.

@@ -12,6 +12,8 @@ pub enum OperatorSettingKind {
     EventTarget = 0,
     /// The role of those who sign in as members of a group.
     GroupMapping = 1,
+    /// The tenants whose buckets may name a target for events. Since feature level 39.
+    TargetGrants = 2,
 }
 
 /// A row, and the command that stores it.
@@ -30,4 +32,13 @@ pub struct OperatorSetting {
 pub struct AskOperatorSettings {
     #[prost(enumeration = "OperatorSettingKind", tag = "1")]
     pub kind: i32,
+}
+
+impl OperatorSetting {
+    pub(crate) fn level(&self) -> u64 {
+        match self.kind() {
+            OperatorSettingKind::EventTarget | OperatorSettingKind::GroupMapping => crate::level::OPERATOR_SETTINGS,
+            OperatorSettingKind::TargetGrants => crate::level::SHARED_QUEUES,
+        }
+    }
 }

@@ -170,6 +170,11 @@ pub(crate) fn parse_old(old: &[u8]) -> (Vec<u8>, u64) {
     (key, old.last_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes)))
 }
 
+/// The key of a sweep over all old rows, which deletes none and stops counting those whose bytes a later row has too.
+pub(crate) fn recount() -> Vec<u8> {
+    named(SWEEP, &[0], &[2])
+}
+
 #[cfg(test)]
 mod tests {
     use crate::mode;

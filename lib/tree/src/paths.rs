@@ -51,6 +51,9 @@ pub fn change(tree: &mut Tree<'_>, command: &ChangePath) -> Result<Option<Object
     require(command.if_inode.is_none_or(|number| number == inode.number()), Errno::WouldBlock)?;
     let file = |tree: &Tree<'_>| Ok(objects::head(tree, path)?.map(|(_, row)| row));
     let before = file(tree);
+    if let Some(access) = &command.if_access {
+        require(objects::head(tree, path)?.is_some_and(|(_, row)| access.matches(&row)), Errno::WouldBlock)?;
+    }
     match change {
         PathChange::Rename(to) => rename(tree, path, inode, to).and(before),
         PathChange::SetAttributes(set) => set_attributes(tree, &inode, set).and_then(|()| file(tree)),

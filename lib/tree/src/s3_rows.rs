@@ -86,7 +86,7 @@ pub(crate) fn count_at(tree: &mut Tree<'_>, tick: Tick, key: &[u8], version: &Ob
         let Some(old) = tree.old_at_tick(tick, &key)? else { continue };
         let kept: ObjectRow = store::decode(&old.value)?;
         let entry = keys::by_tick(keys::OLD_BY_TICK, old.until, &key);
-        if (kept.id(), kept.body.first_blob()) == (version.id(), version.body.first_blob())
+        if has_bytes_of(version, &kept)
             && let Some(uncounted) = tree.get::<OldRow>(store::LIVE, &entry)?.filter(|row| row.snapshot_bytes == 0)
         {
             // What was appended after the snapshot is not kept for it.
@@ -96,6 +96,23 @@ pub(crate) fn count_at(tree: &mut Tree<'_>, tick: Tick, key: &[u8], version: &Ob
         }
     }
     Ok(0)
+}
+
+/// Whether a later row of a key still has the bytes of an earlier one. Tags and appends keep them, and an overwrite does not.
+pub fn has_bytes_of(later: &ObjectRow, earlier: &ObjectRow) -> bool {
+    (later.id(), later.body.first_blob()) == (earlier.id(), earlier.body.first_blob())
+}
+
+/// Whether the bytes of an old row are counted elsewhere: in the snapshot of this later tick, or else in the bucket itself.
+pub(crate) fn is_counted_later(tree: &Tree<'_>, later: Option<Tick>, key: &[u8], version: &ObjectRow) -> Result<bool> {
+    for key in places_of_version(key, version)? {
+        if let Some(value) = later.map_or_else(|| tree.rows.get(&key), |tick| tree.value_at_tick(tick, &key))?
+            && has_bytes_of(&store::decode(&value)?, version)
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// The keys that a version has as the current object and as an old version. `key` is one of them.

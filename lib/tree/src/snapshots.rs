@@ -164,6 +164,11 @@ pub fn delete(tree: &mut Tree<'_>, name: &str) -> Result<()> {
     note_change(tree)
 }
 
+/// Has the maintenance of a flat bucket go through its old rows, and stop counting bytes that it counts twice.
+pub fn count_bytes_again(tree: &mut Tree<'_>) -> Result<()> {
+    tree.put(&keys::recount(), &first_page_of_sweep(Tick::NONE))
+}
+
 pub(crate) fn first_page_of_sweep(tick: Tick) -> SweepRow {
     SweepRow { next: keys::by_tick(keys::OLD_BY_TICK, tick.next(), &[]).into() }
 }

@@ -19,7 +19,13 @@ const OBJECT_BLOBS_MAX: usize = 4096;
 pub(crate) fn drop_old_rows(tree: &mut Tree<'_>, budget: usize) -> Result<bool> {
     let Some(sweep) = tree.first::<SweepRow>(&[keys::SWEEP], 1)?.pop() else { return Ok(false) };
     let ticks = Ticks::of(tree)?;
-    let later = if keys::name(&sweep.key, 1).is_empty() { &ticks.named } else { &ticks.internal };
+    let is_recount = sweep.key == keys::recount();
+    let none = BTreeSet::new();
+    let later = match keys::name(&sweep.key, 1) {
+        _ if is_recount => &none,
+        [] => &ticks.named,
+        _ => &ticks.internal,
+    };
     let next =
         later.range(Tick::of_snapshot(keys::number(&sweep.key, 0)).next()..).next().copied().unwrap_or(Tick(u32::MAX));
     let mut page = tree.scan::<OldRow>(LIVE, &[keys::OLD_BY_TICK], &sweep.row.next, budget)?;
@@ -27,6 +33,10 @@ pub(crate) fn drop_old_rows(tree: &mut Tree<'_>, budget: usize) -> Result<bool> 
     let mut last = page.get(budget - 1);
     let mut blob_count = 0;
     for entry in &page {
+        if is_recount {
+            recount_row(tree, &ticks, entry)?;
+            continue;
+        }
         blob_count += sweep_row(tree, &ticks, entry)?;
         if blob_count >= OBJECT_BLOBS_MAX {
             last = Some(entry);
@@ -56,6 +66,19 @@ pub(crate) fn trim_index(tree: &mut Tree<'_>, budget: usize) -> Result<bool> {
     }
     tree.delete(&[keys::TRIM])?;
     Ok(true)
+}
+
+fn recount_row(tree: &mut Tree<'_>, ticks: &Ticks, entry: &Version<OldRow>) -> Result<()> {
+    let (until, key) = keys::parse_by_tick(&entry.key);
+    if entry.row.snapshot_bytes == 0 || !matches!(keys::table(key), keys::OBJECT | keys::OLD_VERSION) {
+        return Ok(());
+    }
+    let value = tree.rows.get(&keys::old(key, until.into()))?.ok_or(Errno::Io)?;
+    if s3_rows::is_counted_later(tree, ticks.named.range(until..).next().copied(), key, &store::decode(&value)?)? {
+        tree.release_bytes(entry.row.snapshot_bytes);
+        tree.put_as_of(entry.since, &entry.key, &proto::encode(&OldRow { snapshot_bytes: 0, ..entry.row }));
+    }
+    Ok(())
 }
 
 /// The ticks of the existing snapshots: those of users, and internal ones.

@@ -7,18 +7,46 @@ use proto::bucket_snapshot::CloneRow;
 use proto::keys::{self, table};
 use proto::level;
 use proto::rows::{BucketKind, BucketRow, TrashRow};
+use proto::standing::Standing;
 use proto::trash::TrashedVolumeRow;
 use proto::volume::VolumeRow;
 use types::ids::BucketId;
 use types::names::ROOT_ACCOUNT;
 use types::volume::{account_of, in_account};
 
+use super::account_quotas::Payer;
 use super::context::{Applied, Env};
+use super::standings::{self, FoundIn};
+use super::tree_rows::TreeRows;
 use super::txn::{Row, Txn};
 use super::{account_quotas, indexes, trees};
 use crate::store::StoreFault;
 
 const VOLUMES_AT_ONCE: usize = 256;
+
+/// Which of an account's buckets and volumes a count covers.
+#[derive(Clone, Copy)]
+pub(crate) enum Counted {
+    /// As quotas did below feature level 39.
+    All,
+    OutsideDrill,
+    InDrill,
+}
+
+impl Counted {
+    /// What the main count of an account's row covers.
+    pub(crate) fn at_level(feature_level: u64) -> Counted {
+        if feature_level >= level::STANDINGS { Counted::OutsideDrill } else { Counted::All }
+    }
+
+    pub(crate) fn covers(self, standing: Standing) -> bool {
+        match self {
+            Counted::All => true,
+            Counted::OutsideDrill => standing.shares_quota(),
+            Counted::InDrill => !standing.shares_quota(),
+        }
+    }
+}
 
 pub(super) fn set_quota(txn: &mut Txn<'_>, env: &Env, account: &str, quota: Quota) -> Applied {
     if quota == Quota::default() {
@@ -26,13 +54,40 @@ pub(super) fn set_quota(txn: &mut Txn<'_>, env: &Env, account: &str, quota: Quot
         return Ok(());
     }
     let buckets = of_account(txn, env, account)?;
-    let flat = buckets.iter().filter(|entry| entry.bucket.kind() == BucketKind::Flat);
-    let usage = flat.map(|entry| entry.row.usage).fold(Usage::default(), Usage::plus);
-    let mut row = UsageRow { usage, quota, ..UsageRow::default() };
-    if env.level >= level::TENANTS && account != ROOT_ACCOUNT {
-        row.other_bytes = Some(count_with(txn, buckets, Some(account))?.get(account).map_or(0, AccountStorage::bytes));
+    let count = |counted: Counted| {
+        let covered = buckets.iter().filter(|entry| counted.covers(entry.standing()));
+        let flat = covered.filter(|entry| entry.bucket.kind() == BucketKind::Flat);
+        let usage = flat.map(|entry| entry.row.usage).fold(Usage::default(), Usage::plus);
+        let mut row = UsageRow { usage, quota, ..UsageRow::default() };
+        if env.level >= level::TENANTS && account != ROOT_ACCOUNT {
+            let storage = count_with(txn, &buckets, Some(account), counted)?;
+            row.other_bytes = Some(storage.get(account).map_or(0, AccountStorage::bytes));
+        }
+        Ok::<_, StoreFault>(row)
+    };
+    let mut row = count(Counted::at_level(env.level))?;
+    if env.level >= level::STANDINGS {
+        row.in_drill = Some(Box::new(count(Counted::InDrill)?));
     }
     txn.put(keys::account_usage(account), &row);
+    Ok(())
+}
+
+/// When the cluster rises to that level: takes what lies in a drill out of each account's count, and has the leader correct what
+/// the snapshots of mirrored buckets have counted twice.
+pub(super) fn count_by_standing(txn: &mut Txn<'_>, env: &Env) -> Applied {
+    let env = &Env { level: level::STANDINGS, ..*env };
+    for (key, value) in txn.scan_prefix(&[table::ACCOUNT_USAGE], usize::MAX)? {
+        set_quota(txn, env, &String::from_utf8_lossy(&key[1..]), UsageRow::from_bytes(&value)?.quota)?;
+    }
+    if txn.get_bytes(&keys::site())?.is_none() {
+        return Ok(());
+    }
+    for bucket in txn.table::<BucketRow>(table::BUCKET)? {
+        if bucket.kind() == BucketKind::Flat && trees::share(txn, bucket.id())?.snapshots > 0 {
+            TreeRows::new(txn, &env.in_partition_of(bucket.id), bucket.id()).run(tree::snapshots::count_bytes_again)?;
+        }
+    }
     Ok(())
 }
 
@@ -43,8 +98,8 @@ pub(super) fn cover_all_services(txn: &mut Txn<'_>) -> Applied {
             txn.put(key, &UsageRow { other_bytes: Some(0), ..UsageRow::from_bytes(&value)? });
         }
     }
-    for (account, storage) in count(txn)? {
-        account_quotas::change_other(txn, &account, 0, storage.bytes())?;
+    for (account, storage) in count(txn, Counted::All)? {
+        account_quotas::change_other(txn, Payer { account: &account, is_in_drill: false }, 0, storage.bytes())?;
     }
     Ok(())
 }
@@ -58,15 +113,16 @@ pub(super) fn index_by_owner(txn: &mut Txn<'_>) -> Applied {
 }
 
 /// The trees, volumes and snapshots of each account that has any.
-pub(crate) fn count(txn: &Txn<'_>) -> Result<BTreeMap<String, AccountStorage>, StoreFault> {
-    count_with(txn, of_buckets(txn)?, None)
+pub(crate) fn count(txn: &Txn<'_>, counted: Counted) -> Result<BTreeMap<String, AccountStorage>, StoreFault> {
+    count_with(txn, &of_buckets(txn)?, None, counted)
 }
 
 /// Counts these buckets, and the volumes of one account or of all.
 fn count_with(
     txn: &Txn<'_>,
-    buckets: Vec<BucketUsage>,
+    buckets: &[BucketUsage],
     only: Option<&str>,
+    counted: Counted,
 ) -> Result<BTreeMap<String, AccountStorage>, StoreFault> {
     let mut all: BTreeMap<String, AccountStorage> = BTreeMap::new();
     let mut add = |account: &str, more: AccountStorage| {
@@ -79,7 +135,7 @@ fn count_with(
             snapshot_bytes: total(|part| part.snapshot_bytes),
         };
     };
-    for entry in buckets {
+    for entry in buckets.iter().filter(|entry| counted.covers(entry.standing())) {
         let is_tree = entry.bucket.kind() == BucketKind::Tree;
         if is_tree || entry.bucket.has_history {
             let share = trees::share(txn, entry.bucket.id())?;
@@ -89,8 +145,10 @@ fn count_with(
             add(&entry.bucket.owner, AccountStorage { tree_bytes, snapshot_bytes, ..AccountStorage::default() });
         }
     }
-    for_each_charged_volume(txn, only, |VolumeRow { name, size, snapshot_bytes, .. }| {
-        add(account_of(&name), AccountStorage { volume_bytes: size, snapshot_bytes, ..AccountStorage::default() });
+    for_each_charged_volume(txn, only, |VolumeRow { name, size, snapshot_bytes, .. }, standing| {
+        if counted.covers(standing) {
+            add(account_of(&name), AccountStorage { volume_bytes: size, snapshot_bytes, ..AccountStorage::default() });
+        }
     })?;
     Ok(all)
 }
@@ -99,32 +157,30 @@ fn count_with(
 pub(crate) fn for_each_charged_volume(
     txn: &Txn<'_>,
     only: Option<&str>,
-    mut visit: impl FnMut(VolumeRow),
+    mut visit: impl FnMut(VolumeRow, Standing),
 ) -> Result<(), StoreFault> {
+    let mut visit =
+        |row: VolumeRow, found_in| standings::of_volume(txn, &row, found_in).map(|standing| visit(row, standing));
     let volumes = keys::volume(&only.map(|account| in_account(account, "")).unwrap_or_default());
     txn.for_each_value(&volumes, VOLUMES_AT_ONCE, |value| {
         let row = VolumeRow::from_bytes(value)?;
-        if only.is_none_or(|only| only == account_of(&row.name)) {
-            visit(row);
-        }
-        Ok(())
+        if only.is_none_or(|only| only == account_of(&row.name)) { visit(row, FoundIn::Named) } else { Ok(()) }
     })?;
     let if_still_needed = |row: VolumeRow| (row.snapshot_bytes > 0).then_some(VolumeRow { size: 0, ..row });
     if let Some(account) = only {
         let trashed = indexes::TRASHED_VOLUMES_OF_ACCOUNT.find(txn, account)?.into_iter().map(|row| row.volume);
         let deleted = indexes::DELETED_VOLUMES_OF_ACCOUNT.find(txn, account)?.into_iter().filter_map(if_still_needed);
-        trashed.chain(deleted).for_each(visit);
-        return Ok(());
+        return trashed.chain(deleted).try_for_each(|row| visit(row, FoundIn::Trash));
     }
     txn.for_each_value(&[table::TRASHED_VOLUME], VOLUMES_AT_ONCE, |value| {
-        TrashedVolumeRow::from_bytes(value).map(|row| visit(row.volume))
+        visit(TrashedVolumeRow::from_bytes(value)?.volume, FoundIn::Trash)
     })?;
     txn.for_each_value(&[table::DELETED_VOLUME], VOLUMES_AT_ONCE, |value| {
-        VolumeRow::from_bytes(value).map(|row| if_still_needed(row).into_iter().for_each(&mut visit))
+        if_still_needed(VolumeRow::from_bytes(value)?).map_or(Ok(()), |row| visit(row, FoundIn::Trash))
     })
 }
 
-/// Every bucket with its usage row. Clones and restores count from their first page, and buckets in the trash until they are purged.
+/// Every bucket with its usage row and its standing. Clones and restores count from their first page, and buckets in the trash until they are purged.
 pub(crate) fn of_buckets(txn: &Txn<'_>) -> Result<Vec<BucketUsage>, StoreFault> {
     with_usage(txn, txn.table(table::BUCKET)?, txn.table(table::CLONE)?, txn.table(table::TRASH)?)
 }
@@ -149,17 +205,17 @@ fn with_usage(
     clones: Vec<CloneRow>,
     trashed: Vec<TrashRow>,
 ) -> Result<Vec<BucketUsage>, StoreFault> {
-    let clones = clones.into_iter().map(|row| row.bucket);
-    let trashed = trashed.into_iter().map(|row| (row.bucket, true));
+    let named = named.into_iter().map(|bucket| (bucket, FoundIn::Named));
+    let filling = clones.into_iter().map(|row| row.bucket).chain(super::bucket_lookup::being_restored(txn)?);
+    let trashed = trashed.into_iter().map(|row| (row.bucket, FoundIn::Trash));
     let mut all = Vec::new();
-    for (bucket, is_trashed) in named
-        .into_iter()
-        .chain(clones)
-        .chain(super::bucket_lookup::being_restored(txn)?)
-        .map(|bucket| (bucket, false))
-        .chain(trashed)
-    {
-        all.push(BucketUsage { row: txn.get(&keys::usage(bucket.id()))?.unwrap_or_default(), bucket, is_trashed });
+    for (bucket, found_in) in named.chain(filling.map(|bucket| (bucket, FoundIn::Filling))).chain(trashed) {
+        all.push(BucketUsage {
+            row: txn.get(&keys::usage(bucket.id()))?.unwrap_or_default(),
+            is_trashed: matches!(found_in, FoundIn::Trash),
+            standing: standings::of_bucket(txn, &bucket, found_in)?.into(),
+            bucket,
+        });
     }
     Ok(all)
 }

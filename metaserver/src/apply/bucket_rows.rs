@@ -13,7 +13,7 @@ use proto::{keys, level};
 use tree::rows::OwnerQuota;
 use tree::store::Fate;
 
-use super::account_quotas::{self, Fit};
+use super::account_quotas::{self, Fit, Payer};
 use super::blob_queue::Releases;
 use super::context::{Applied, Env, Stop, refuse};
 use super::history::History;
@@ -122,7 +122,7 @@ impl<'a, 'store> BucketRows<'a, 'store> {
         // An overwrite leaves the bucket's usage as it was, but takes room if a snapshot keeps the old bytes.
         if self.enforces_quotas
             && self.held_bytes > bytes_before.saturating_sub(self.totals.usage.bytes)
-            && account_quotas::of_owner(self.txn, &self.bucket.owner)?.is_some_and(OwnerQuota::is_exceeded)
+            && account_quotas::of_owner(self.txn, Payer::of_bucket(self.bucket))?.is_some_and(OwnerQuota::is_exceeded)
         {
             return refuse(Refusal::Quota, "the account that owns the bucket, with what its snapshots keep");
         }
@@ -255,7 +255,7 @@ impl<'a, 'store> BucketRows<'a, 'store> {
     /// Checks the quotas and stores the usage, for the changes so far.
     pub fn settle(&mut self) -> Result<(), Stop> {
         let Some(before) = self.settled.clone().filter(|settled| *settled != self.totals) else { return Ok(()) };
-        let owner = &self.bucket.owner;
+        let owner = Payer::of_bucket(self.bucket);
         let after = self.totals.usage;
         if self.enforces_quotas && before.is_counted && !before.quota.allows(before.usage, after) {
             return refuse(Refusal::Quota, "the bucket");

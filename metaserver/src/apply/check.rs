@@ -15,10 +15,14 @@ use proto::tree::rows::{OldRow, TreeRow};
 use tree::rows::TreeError;
 use types::ids::BlobId;
 
+use super::account_storage::Counted;
 use super::bucket_rows::StoredVersion;
+use super::standings::{self, FoundIn};
 use super::txn::{Row, Txn};
 use super::{account_storage, indexes, tier_rows, trees};
 use crate::store::{FrozenState, StoreFault};
+use proto::rows::ClusterRow;
+use proto::standing::Standing;
 
 const PROBLEMS_MAX: usize = 100;
 
@@ -57,7 +61,7 @@ struct Recount<'a> {
     has_half_received: bool,
     /// Some blob lacks its bytes. It may be one that only a snapshot keeps.
     has_empty_blobs: bool,
-    accounts: BTreeMap<String, Usage>,
+    accounts: BTreeMap<String, BTreeMap<Standing, Usage>>,
     report: CheckReport,
 }
 
@@ -94,15 +98,27 @@ impl Recount<'_> {
         if let Some(problem) = indexes::problem(&Txn::new(self.state))? {
             self.problem(problem);
         }
-        let storage = account_storage::count(&Txn::new(self.state))?;
+        let txn = &Txn::new(self.state);
+        let feature_level = txn.get::<ClusterRow>(&keys::cluster())?.unwrap_or_default().feature_level;
+        self.accounts(Counted::at_level(feature_level), Some)?;
+        self.accounts(Counted::InDrill, |row| row.in_drill.map(|part| *part))
+    }
+
+    /// Compares one count of each account's row, which `part` picks, with what the account holds.
+    fn accounts(&mut self, counted: Counted, part: fn(UsageRow) -> Option<UsageRow>) -> Checked {
+        let storage = account_storage::count(&Txn::new(self.state), counted)?;
         self.scan(&[table::ACCOUNT_USAGE], |this, key, value| {
             let name = String::from_utf8_lossy(&key[1..]);
-            let UsageRow { usage: stored, other_bytes, .. } = UsageRow::from_bytes(value)?;
+            let Some(UsageRow { usage: stored, other_bytes, .. }) = part(UsageRow::from_bytes(value)?) else {
+                return Ok(());
+            };
             let held = storage.get(&*name).map_or(0, AccountStorage::bytes);
             if let Some(counted) = other_bytes.filter(|counted| *counted != held) {
                 this.problem(format!("account {name} counts {counted} bytes in trees and volumes, but holds {held}"));
             }
-            let found = this.accounts.remove(&*name).unwrap_or_default();
+            let covered =
+                this.accounts.get(&*name).into_iter().flatten().filter(|(standing, _)| counted.covers(**standing));
+            let found = covered.fold(Usage::default(), |sum, (_, usage)| sum.plus(*usage));
             if found != stored {
                 this.problem(format!("account {name} counts {stored:?}, but holds {found:?}"));
             }
@@ -135,7 +151,8 @@ impl Recount<'_> {
         if bucket.kind() == BucketKind::Tree {
             return Ok(());
         }
-        let account = self.accounts.entry(bucket.owner.clone()).or_default();
+        let standing = standings::of_bucket(&Txn::new(self.state), bucket, FoundIn::Named)?;
+        let account = self.accounts.entry(bucket.owner.clone()).or_default().entry(standing).or_default();
         *account = account.plus(found.usage);
         Ok(())
     }

@@ -17,6 +17,7 @@ use tree::{internal_snapshots, s3_rows, snapshots};
 use types::ids::{BlobId, BucketId, Tick};
 use types::names::BucketName;
 
+use super::account_quotas::Payer;
 use super::bucket_rows::{BucketRows, StoredVersion};
 use super::context::{Applied, Env, refuse};
 use super::tree_rows::TreeRows;
@@ -118,7 +119,7 @@ pub(super) fn fill(txn: &mut Txn<'_>, env: &Env, body: &FillClone) -> Applied<Pr
         Some(next) => txn.put(keys::clone(&body.name), &CloneRow { copied_rows, next: next.into(), ..row }),
         None => {
             let file_bytes = trees::share(txn, row.bucket.id())?.files;
-            account_quotas::change_other(txn, &row.bucket.owner, 0, file_bytes)?;
+            account_quotas::change_other(txn, Payer::of_bucket(&row.bucket), 0, file_bytes)?;
             buckets::remember(txn, env, &row.bucket);
             end(txn, env, &row)?;
         }
@@ -155,11 +156,11 @@ fn end(txn: &mut Txn<'_>, env: &Env, row: &CloneRow) -> Applied {
 
 /// Refuses unless the account's quota has room for what all its clones have yet to copy.
 fn require_room(txn: &Txn<'_>, new: &BucketRow) -> Applied {
-    let Some(account) = txn.get::<UsageRow>(&keys::account_usage(&new.owner))? else { return Ok(()) };
+    let Some(account) = account_quotas::usage_of(txn, Payer::of_bucket(new))? else { return Ok(()) };
     let is_covered = |bucket: &BucketRow| bucket.kind() == BucketKind::Flat || account.other_bytes.is_some();
     let mut wanted = account.limited_usage();
     for CloneRow { bucket, totals, .. } in indexes::CLONES_OF_ACCOUNT.find(txn, &new.owner)? {
-        if is_covered(&bucket) {
+        if is_covered(&bucket) && !account_quotas::are_apart(txn, Payer::of_bucket(&bucket), Payer::of_bucket(new))? {
             let copied = txn.get::<UsageRow>(&keys::usage(bucket.id()))?.unwrap_or_default().usage;
             let objects = if bucket.kind() == BucketKind::Flat { totals.objects } else { 0 };
             let left = Usage { objects: objects.saturating_sub(copied.versions()), ..Usage::default() };

@@ -57,6 +57,9 @@ pub(super) fn raise_level(txn: &mut Txn<'_>, env: &Env, body: &RaiseLevel) -> Ap
     if body.level == level::GROUPS_OF_ONE_ACCOUNT {
         super::volume_groups::end_foreign_memberships(txn, env)?;
     }
+    if body.level == level::STANDINGS {
+        super::account_storage::count_by_standing(txn, env)?;
+    }
     super::indexes::fill(txn, body.level)?;
     if body.level == level::DRILL_NAMES
         && let Some(site) = txn.get::<SiteRow>(&keys::site())?.filter(|site| site.peer.is_some())

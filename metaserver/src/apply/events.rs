@@ -1,7 +1,8 @@
 //! Queues events in the batch of the change that causes them, so that a crash loses none and invents none.
 
 use proto::bucket::SettingKind;
-use proto::event::{AcknowledgeEvents, EventKind, EventOrigin, EventQueueRow, EventRow, Notifications};
+use proto::counter::StoredCounter;
+use proto::event::{AcknowledgeEvents, EventKind, EventOrigin, EventQueueRow, EventRow, EventShareRow, Notifications};
 use proto::meta::{CompleteUpload, DeleteObject, PutObject};
 use proto::operations::{Body, Command};
 use proto::outcome::{ObjectDeleted, Outcome};
@@ -10,13 +11,14 @@ use proto::tree::paths::PathChange;
 use proto::version::{NULL, UpdateObject, VersionRef};
 use proto::{keys, level};
 use types::ids::BucketId;
+use types::names::ROOT_ACCOUNT;
 
 use super::context::{Applied, Env};
 use super::txn::Txn;
-use super::{bucket_lookup, versions};
+use super::{bucket_lookup, shares, versions};
 use crate::store::StoreFault;
 
-/// Events that may wait for one target. Further ones are dropped: a receiver that is down must not stop writes.
+/// Events of the root account that may wait for one target, and as many of all tenants together. Further ones are dropped: a receiver that is down must not stop writes.
 const QUEUE_MAX: u64 = 100_000;
 
 /// Something that happened to a version.
@@ -41,14 +43,21 @@ impl ObjectEvent<'_> {
         else {
             return Ok(());
         };
-        if bucket_lookup::by_number(txn, self.bucket)?.is_some_and(|bucket| bucket.is_of_drill) {
+        let bucket = bucket_lookup::by_number(txn, self.bucket)?.unwrap_or_default();
+        if bucket.is_of_drill {
             return Ok(());
         }
+        let is_counted = env.level >= level::SHARED_QUEUES;
         let of_kind = rules.into_iter().filter(|rule| rule.kinds & (1 << self.kind as u32) != 0);
         for rule in of_kind.filter(|rule| self.key.starts_with(&rule.prefix) && self.key.ends_with(&rule.suffix)) {
             let mut queue: EventQueueRow = txn.get(&keys::event_queue(&rule.target))?.unwrap_or_default();
-            if queue.next - queue.first < QUEUE_MAX {
+            let has_place = match is_counted {
+                true => take_place(txn, &rule.target, &mut queue, &bucket.owner)?,
+                false => queue.next - queue.first < QUEUE_MAX,
+            };
+            if has_place {
                 let row = EventRow {
+                    is_counted,
                     sequence: queue.next,
                     time_ms: env.now_ms,
                     rule: rule.id,
@@ -114,10 +123,44 @@ pub(super) fn record(txn: &mut Txn<'_>, env: &Env, command: &Command, outcome: &
 pub(super) fn acknowledge(txn: &mut Txn<'_>, body: &AcknowledgeEvents) -> Applied {
     if let Some(mut queue) = txn.get::<EventQueueRow>(&keys::event_queue(&body.target))? {
         while queue.first < body.before.min(queue.next) {
-            txn.delete(keys::event(&body.target, queue.first));
+            let key = keys::event(&body.target, queue.first);
+            if let Some(event) = txn.get::<EventRow>(&key)?.filter(|event| event.is_counted) {
+                give_place_back(txn, &body.target, &mut queue, &event.bucket.owner)?;
+            }
+            txn.delete(key);
             queue.first += 1;
         }
         txn.put(keys::event_queue(&body.target), &queue);
+    }
+    Ok(())
+}
+
+/// Returns whether the account's share of the queue had room.
+fn take_place(txn: &mut Txn<'_>, target: &str, queue: &mut EventQueueRow, account: &str) -> Result<bool, StoreFault> {
+    let key = keys::event_share(target, account);
+    let own = txn.get::<EventShareRow>(&key)?.unwrap_or_default().waiting;
+    let is_tenant = account != ROOT_ACCOUNT;
+    let has_room = if is_tenant { shares::has_room(own, queue.of_tenants, QUEUE_MAX) } else { own < QUEUE_MAX };
+    if has_room {
+        queue.of_tenants = txn.counters.raised(StoredCounter::WaitingEvents, queue.of_tenants, is_tenant.into());
+        txn.put(key, &EventShareRow { waiting: own + 1 });
+    }
+    Ok(has_room)
+}
+
+fn give_place_back(
+    txn: &mut Txn<'_>,
+    target: &str,
+    queue: &mut EventQueueRow,
+    account: &str,
+) -> Result<(), StoreFault> {
+    let key = keys::event_share(target, account);
+    let own = txn.get::<EventShareRow>(&key)?.unwrap_or_default().waiting;
+    let is_tenant = account != ROOT_ACCOUNT;
+    queue.of_tenants = txn.counters.lowered(StoredCounter::WaitingEvents, queue.of_tenants, is_tenant.into());
+    match txn.counters.lowered(StoredCounter::WaitingEvents, own, 1) {
+        0 => txn.delete(key),
+        waiting => txn.put(key, &EventShareRow { waiting }),
     }
     Ok(())
 }

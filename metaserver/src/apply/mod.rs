@@ -42,9 +42,12 @@ mod root_key;
 mod sealing;
 pub(crate) mod sessions;
 pub(crate) mod settings;
+mod shares;
+mod sign_in_names;
 pub(crate) mod sites;
 mod snapshot_requests;
 pub(crate) mod snapshots;
+pub(crate) mod standings;
 pub(crate) mod tier_rows;
 mod trash;
 pub(crate) mod trashed_volumes;
@@ -309,6 +312,8 @@ fn dispatch(txn: &mut Txn<'_>, env: &Env, cluster: ClusterRow, body: &Body) -> A
         Body::CopyObject(body) => objects::copy(txn, env, body)?.into(),
         Body::RenameObject(body) => object_edits::rename(txn, env, body)?.into(),
         Body::AppendObject(body) => object_edits::append(txn, env, body)?.into(),
+        Body::BindName(body) => sign_in_names::bind(txn, body)?.into(),
+        Body::ReleaseName(body) => sign_in_names::release(txn, body)?.into(),
         Body::PutOperatorSetting(body) => operator_settings::put(txn, body)?.into(),
         Body::UpdateObject(body) => objects::update(txn, env, body)?.into(),
         Body::CountUsage(body) => usage::count(txn, env, body)?.into(),

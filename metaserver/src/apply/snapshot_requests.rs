@@ -36,7 +36,7 @@ pub(super) fn apply(txn: &mut Txn<'_>, env: &Env, body: &RequestSnapshots) -> Ap
             }
             Some(RequestStep::Name(given)) => {
                 let snapshot = finish(txn, &mut row, body.id)?;
-                account_quotas::admit_snapshot(txn, &row.name)?;
+                account_quotas::admit_snapshot(txn, &row)?;
                 give_name(txn, &row, snapshot, &given.name, env.now_ms)?;
             }
             None => return refuse(Refusal::Malformed, "unknown operation"),

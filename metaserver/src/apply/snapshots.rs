@@ -20,6 +20,7 @@ use proto::volume::{
 use types::ids::{ChunkId, VolumeId};
 use types::volume::{SIZE_MAX, VolumeName, account_of, split_account};
 
+use super::account_quotas::Payer;
 use super::chunks::chunk_row;
 use super::context::{Applied, Env, Stop, refuse};
 use super::txn::{Row, Txn};
@@ -76,7 +77,7 @@ pub(super) fn want(txn: &mut Txn<'_>, env: &Env, body: &WantSnapshot) -> Applied
     row.wanted.retain(|name| *name != body.snapshot);
     if !body.withdraw {
         check_new(txn, &row, &body.snapshot)?;
-        account_quotas::admit_snapshot(txn, &row.name)?;
+        account_quotas::admit_snapshot(txn, &row)?;
         if row.wanted.len() >= WANTED_MAX {
             return refuse(Refusal::VolumeBusy, "its owner is asked for too many snapshots already");
         }
@@ -99,7 +100,7 @@ pub(super) fn take(txn: &mut Txn<'_>, env: &Env, body: &TakeSnapshot) -> Applied
         return refuse(Refusal::Malformed, "a snapshot of a moment that is past");
     }
     if !row.wanted.contains(&body.snapshot) {
-        account_quotas::admit_snapshot(txn, &row.name)?;
+        account_quotas::admit_snapshot(txn, &row)?;
     }
     row.wanted.retain(|name| *name != body.snapshot);
     let snapshot = freeze(txn, env, &mut row, sequence, &body.snapshot)?;
@@ -314,7 +315,7 @@ pub(super) fn note_held(txn: &mut Txn<'_>, env: &Env, body: &NoteHeldBytes) -> A
 /// Counts that a snapshot holds `after` bytes in place of `before`, even beyond the quota.
 fn count_held(txn: &mut Txn<'_>, row: &mut VolumeRow, before: u64, after: u64) -> Applied {
     row.snapshot_bytes = txn.counters.replaced(StoredCounter::SnapshotBytes, row.snapshot_bytes, before, after);
-    account_quotas::change_other(txn, account_of(&row.name), before, after)?;
+    account_quotas::change_other(txn, Payer::of_volume(row), before, after)?;
     Ok(())
 }
 
@@ -340,7 +341,7 @@ pub(super) fn clone(txn: &mut Txn<'_>, env: &Env, body: &CloneVolume) -> Applied
     if txn.get_bytes(&keys::volume(&body.name))?.is_some() {
         return refuse(Refusal::Exists, format!("there is a volume {}", body.name));
     }
-    account_quotas::charge_volume(txn, &body.name, 0, size)?;
+    account_quotas::charge_volume(txn, Payer::of_new_volume(&body.name), 0, size)?;
     let provisioning = checked_provisioning(env, body.provisioning.as_ref())?;
     // Otherwise a tenant could escape the operator's limits by a clone.
     let is_tenants_own = split_account(&parent.name).0.is_some_and(|account| account == account_of(&body.name));
@@ -427,7 +428,7 @@ pub(super) fn roll_back(txn: &mut Txn<'_>, env: &Env, body: &RollBack) -> Applie
     if body.from_order < row.from_order {
         return refuse(Refusal::Malformed, "an older place in the journal");
     }
-    account_quotas::charge_volume(txn, &row.name, row.size, snapshot.size)?;
+    account_quotas::charge_volume(txn, Payer::of_volume(&row), row.size, snapshot.size)?;
     (row.sequence, row.from_order) = (body.sequence, body.from_order);
     return_to(txn, env, &mut row, &snapshot)?;
     Ok((row, snapshot))
@@ -450,6 +451,18 @@ pub(super) fn return_to(txn: &mut Txn<'_>, env: &Env, row: &mut VolumeRow, snaps
     row.is_alone = snapshot.is_alone;
     row.size = snapshot.size;
     save(txn, env, row);
+    Ok(())
+}
+
+/// Drops the chunks that a closed volume has taken since the snapshot to which it has just returned.
+pub(super) fn drop_chunks_after(txn: &mut Txn<'_>, env: &Env, row: &VolumeRow, snapshot: &SnapshotRow) -> Applied {
+    let all = of(txn, row.id())?;
+    for (key, value) in txn.scan_prefix(&keys::volume_chunks(row.id()), usize::MAX)? {
+        let taken = VolumeChunkRow::from_bytes(&value)?;
+        if !taken.is_dropped() && !snapshot.needs(&taken) {
+            drop_chunk(txn, env, row.id(), ChunkId(keys::last_u64(&key).unwrap_or(0)), &all, row.ticks)?;
+        }
+    }
     Ok(())
 }
 

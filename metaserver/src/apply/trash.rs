@@ -6,14 +6,17 @@
 //! is added under its number; once a page of it was removed it cannot be restored.
 
 use bytes::Bytes;
+use proto::bucket::{Usage, UsageRow};
 use proto::keys;
 use proto::outcome::PageDone;
 use proto::refusal::Refusal;
+use proto::rows::BucketKind;
 use proto::rows::{BucketRow, ObjectRow, PartRow, TrashRow, Versioning};
 use proto::trash::{PurgeBucket, PurgePage, RestoreBucket, TrashBucket};
 use types::ids::{BlobId, BucketId};
 use types::names::BucketName;
 
+use super::account_quotas::Payer;
 use super::blob_queue::Releases;
 use super::bucket_rows::{BucketRows, StoredVersion};
 use super::context::{Applied, Env, Stop, refuse};
@@ -70,13 +73,35 @@ pub(super) fn restore(txn: &mut Txn<'_>, env: &Env, body: &RestoreBucket) -> App
         return refuse(Refusal::BucketExists, format!("there is a bucket {name}"));
     }
     let is_of_drill = row.bucket.is_of_drill && name == row.bucket.name;
-    let mut bucket = BucketRow { name, is_of_drill, ..row.bucket };
+    let mut bucket = BucketRow { name, is_of_drill, ..row.bucket.clone() };
+    move_count(txn, &row.bucket, &bucket)?;
     if !body.settings.is_empty() {
         settings::change(txn, &mut bucket, Versioning::Unversioned, &body.settings)?;
     }
     buckets::remember(txn, env, &bucket);
     txn.delete(keys::trash(env.partition, bucket.id()));
     Ok(bucket)
+}
+
+/// A bucket that leaves a drill counts with the account's other data from then on, also beyond the quota.
+fn move_count(txn: &mut Txn<'_>, old: &BucketRow, new: &BucketRow) -> Applied {
+    let from = Payer::of_bucket(old);
+    let to = Payer::of_bucket(new);
+    if !account_quotas::are_apart(txn, from, to)? {
+        return Ok(());
+    }
+    let usage = txn.get::<UsageRow>(&keys::usage(old.id()))?.unwrap_or_default().usage;
+    let share = trees::share(txn, old.id())?;
+    let mut other_bytes = share.files.saturating_add(share.snapshots);
+    if old.kind() == BucketKind::Flat {
+        account_quotas::change_flat(txn, from, usage, Usage::default())?;
+        account_quotas::change_flat(txn, to, Usage::default(), usage)?;
+    } else {
+        other_bytes = other_bytes.saturating_add(usage.bytes);
+    }
+    account_quotas::change_other(txn, from, other_bytes, 0)?;
+    account_quotas::change_other(txn, to, 0, other_bytes)?;
+    Ok(())
 }
 
 pub(super) fn purge(txn: &mut Txn<'_>, env: &Env, body: &PurgeBucket) -> Applied<TrashRow> {
@@ -190,7 +215,12 @@ impl Page {
             // The head is the first row.
             if key[keys::TREE_PREFIX_LEN..] == [tree::keys::HEAD] {
                 let share = trees::share(txn, bucket.id())?;
-                account_quotas::change_other(txn, &bucket.owner, share.files.saturating_add(share.snapshots), 0)?;
+                account_quotas::change_other(
+                    txn,
+                    Payer::of_bucket(bucket),
+                    share.files.saturating_add(share.snapshots),
+                    0,
+                )?;
             }
             if let Some(piece) = tree::content::blob_holder(&key[keys::TREE_PREFIX_LEN..], &value)? {
                 self.work += references::release_blob(txn, env, BlobId(piece.blob))?;

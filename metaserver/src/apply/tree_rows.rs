@@ -14,6 +14,7 @@ use tree::s3_rows;
 use tree::store::Tree;
 use types::ids::{BlobId, BucketId, Partition, SessionId};
 
+use super::account_quotas::Payer;
 use super::blob_queue::Releases;
 use super::chunks::live_session;
 use super::context::{Env, Stop};
@@ -124,7 +125,7 @@ impl Rows for TreeRows<'_, '_> {
 
     fn owner_quota(&self) -> tree::rows::Result<Option<OwnerQuota>> {
         let Some(bucket) = bucket_lookup::by_number(self.txn, self.bucket)? else { return Ok(None) };
-        Ok(account_quotas::of_owner(self.txn, &bucket.owner)?)
+        Ok(account_quotas::of_owner(self.txn, Payer::of_bucket(&bucket))?)
     }
 
     fn charge_owner(&mut self, bytes: i64) -> tree::rows::Result<()> {
@@ -132,7 +133,7 @@ impl Rows for TreeRows<'_, '_> {
             let (before, after) = if bytes < 0 { (bytes.unsigned_abs(), 0) } else { (0, bytes.unsigned_abs()) };
             // The result is not checked, because the tree has already refused any change that must not exceed the
             // quota.
-            account_quotas::change_other(self.txn, &bucket.owner, before, after)?;
+            account_quotas::change_other(self.txn, Payer::of_bucket(&bucket), before, after)?;
         }
         Ok(())
     }

@@ -18,6 +18,7 @@ use proto::volume::{
 use types::ids::{ChunkId, Partition, SessionId, VolumeId};
 use types::volume::{SIZE_MAX, account_of};
 
+use super::account_quotas::Payer;
 use super::chunks::{chunk_row, live_session};
 use super::context::{Applied, Env, Stop, refuse};
 use super::export_rows;
@@ -39,7 +40,7 @@ pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateVolume) -> Appli
     if txn.get_bytes(&keys::volume(&body.name))?.is_some() {
         return refuse(Refusal::Exists, format!("there is a volume {}", body.name));
     }
-    account_quotas::charge_volume(txn, &body.name, 0, body.size)?;
+    account_quotas::charge_volume(txn, Payer::of_new_volume(&body.name), 0, body.size)?;
     let id = (u64::from(env.partition.0) << 48) | txn.next(env.partition, Counter::Volume)?;
     let row = VolumeRow {
         id,
@@ -136,7 +137,7 @@ pub(super) fn forget(txn: &mut Txn<'_>, env: &Env, row: &VolumeRow) {
 /// Queues an unreachable volume, so that the leader frees its chunks.
 pub(super) fn begin_to_delete(txn: &mut Txn<'_>, env: &Env, mut row: VolumeRow) -> Applied<VolumeRow> {
     let charged_bytes = row.charged_bytes();
-    account_quotas::charge_volume(txn, &row.name, row.size, 0)?;
+    account_quotas::charge_volume(txn, Payer::of_volume(&row), row.size, 0)?;
     snapshots::count_bases(txn, &mut row, charged_bytes)?;
     // Without the key its chunks are unreadable at once, however late they are freed. Clones hold their own copy of the
     // key.
@@ -219,7 +220,7 @@ pub(super) fn resize(txn: &mut Txn<'_>, env: &Env, body: &ResizeVolume) -> Appli
     if body.size < row.size && !is_owner {
         return refuse(Refusal::VolumeBusy, "only who has a volume attached can shrink it");
     }
-    account_quotas::charge_volume(txn, &row.name, row.size, body.size)?;
+    account_quotas::charge_volume(txn, Payer::of_volume(&row), row.size, body.size)?;
     row.size = body.size;
     if is_owner {
         row.wanted_size = None;

@@ -104,7 +104,7 @@ impl Worker for Delivery {
     }
 
     fn state(&self) -> String {
-        let EventQueueRow { first, next, dropped } = self.queue;
+        let EventQueueRow { first, next, dropped, .. } = self.queue;
         let failure = self.failure.as_ref().map(|failure| format!("; {}", failure.why)).unwrap_or_default();
         format!("{first} events delivered, {} waiting, {dropped} dropped{failure}", next - first)
     }

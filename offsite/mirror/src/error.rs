@@ -50,6 +50,9 @@ pub enum SiteError {
     /// Stored bytes cannot be read.
     #[error("{0}")]
     Unreadable(String),
+    /// The standby's disks, or an account's share of them, have no room for the transfer. A later snapshot may need less.
+    #[error("{0}")]
+    NoRoom(String),
     /// Try again later.
     #[error("{0}")]
     Unavailable(String),

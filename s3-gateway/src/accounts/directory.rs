@@ -17,8 +17,10 @@ use crypto::secret::Secret;
 use lru::LruCache;
 use platform::clock::{Clock, Instant};
 use platform::shared::Shared;
-use policy::policy::PolicyKind;
+use policy::decision::CallerPolicies;
+use policy::policy::{Policy, PolicyKind};
 use policy::principal::AccountId;
+use s3_client::dates;
 
 use super::account::Account;
 use super::builtin;
@@ -76,6 +78,9 @@ impl Directory {
         let key_end_ms = if token.has_old_key { self.objects.accounts().old_tokens_end_ms().await? } else { u64::MAX };
         if self.clock.unix_ms() >= token.expires_ms.min(key_end_ms) {
             return Err(Code::ExpiredToken.into());
+        }
+        for account in &token.begun_by {
+            Box::pin(self.objects.meta().tenants().account(account).require_active(&self.clock)).await?;
         }
         let identity = Box::pin(self.of_token(access_key, &token)).await?.ok_or_else(|| unknown_key(access_key))?;
         Ok(Credential { identity, secret: Secret::new(token.secret.clone()) })
@@ -216,12 +221,12 @@ impl Directory {
             }
         };
         let narrow = |account: &Account| {
-            let mut identity = Identity {
-                access_key: access_key.to_owned(),
-                is_root: token.is_of_operator(),
-                token: Some(token.clone()),
-                ..source.clone()?
-            };
+            let mut identity =
+                Identity { access_key: access_key.to_owned(), token: Some(token.clone()), ..source.clone()? };
+            // With the rights of the root user, a session could undo even a revocation of some actions.
+            let is_revoked = |policy: &Rc<Policy>| policy.revokes_session(&dates::iso8601(token.issued_ms));
+            let CallerPolicies { identity: own, boundary, .. } = &identity.policies;
+            identity.is_root = token.is_of_operator() && !own.iter().chain(boundary).any(is_revoked);
             identity.generation.get_or_insert(account.row.generation);
             identity.policies.session.extend(token.policy.iter().map(|document| document.policy(PolicyKind::Identity)));
             identity.policies.session.extend(token.policy_arns.iter().map(|arn| account.managed_policy(arn)));

@@ -4,7 +4,9 @@ use std::rc::Rc;
 
 use client::accounts::keys::AccessKey;
 use crypto::secret::Secret;
-use policy::decision::CallerPolicies;
+use policy::context::Context;
+use policy::decision::{CallerPolicies, Decision, ResourcePolicies, decide};
+use policy::policy::Request;
 use policy::principal::{AccountId, Caller};
 
 use super::entity::Entity;
@@ -52,6 +54,13 @@ impl Identity {
             (_, Some(user)) => user.id.clone(),
             (_, None) => "anonymous".to_owned(),
         }
+    }
+
+    /// An operator who has signed in needs no Allow. This says whether the role's Deny statements and its boundary leave an action.
+    pub fn is_left_to_operator(&self, action: &str, resource: &str, context: &dyn Context) -> bool {
+        let owner = AccountId::of(&self.user);
+        let request = Request { caller: &Caller::Root(owner), action, resource, owner, context };
+        decide(&request, &self.policies, &ResourcePolicies::default()) == Decision::Allowed
     }
 
     /// Whether it is a temporary or restricted form of a user or root. It must not obtain other credentials in that

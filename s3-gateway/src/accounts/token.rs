@@ -27,6 +27,9 @@ pub struct Token {
     /// The person who has signed in for this session, or for the one that has started it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub person: Option<SignedInPerson>,
+    /// The other accounts through whose keys or roles the session was begun. It is refused while one of them is suspended.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub begun_by: Vec<String>,
     pub issued_ms: u64,
     pub expires_ms: u64,
     /// Whether the token was sealed with the older key that direct hosts also hold. Such a token is accepted only for a

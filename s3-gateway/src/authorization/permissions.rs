@@ -4,16 +4,17 @@
 use http::HeaderMap;
 use policy::acl::Permission::{Read, ReadAcp, Write, WriteAcp};
 
-use crate::authorization::required::{LIST, RequestedLock, RequiredPermissions, Right};
+use crate::authorization::required::{LIST, RequestedLock, RequiredPermissions, Right, TAG_KEYS};
 use crate::protocol::operation::Operation;
+use crate::protocol::tags::Tags;
 use crate::protocol::target::RequestTarget;
 use crate::protocol::{acl_request, headers, lock, tags};
 
 const PUT: Right = Right::new("s3:PutObject").or_acl(Write);
 /// The right that is needed to store tags with a new object.
-pub const TAG_NEW: Right = Right::new("s3:PutObjectTagging").or_acl(Write);
+const TAG_NEW: Right = Right::new("s3:PutObjectTagging").or_acl(Write);
 /// The right that is needed to store grants to others with a new object.
-pub const GRANT_NEW: Right = Right::new("s3:PutObjectAcl").or_acl(Write);
+const GRANT_NEW: Right = Right::new("s3:PutObjectAcl").or_acl(Write);
 pub const TAG_NEW_BUCKET: Right = Right::new("s3:TagResource");
 
 /// What a request needs on the bucket or key in its path.
@@ -25,14 +26,24 @@ pub fn of_request(
 ) -> RequiredPermissions {
     let mut need = on_key(operation, target.key.as_deref(), target.query.get("versionId"), headers);
     match operation {
-        Operation::RenameObject => need.creates_object = Some(true),
+        Operation::RenameObject => {
+            need.defer_description();
+            need.creates_object = Some(true);
+        }
         Operation::CreateBucket => add_for_new_bucket(&mut need, headers),
+        Operation::CopyObject
+            if headers.get("x-amz-tagging-directive").is_none_or(|directive| directive != "REPLACE") =>
+        {
+            add_for_new_object(&mut need, headers, &Tags::new(), now_ms);
+            need.deferred_keys = vec![TAG_KEYS];
+        }
         Operation::PutObject | Operation::CopyObject | Operation::CreateMultipartUpload => {
-            add_for_new_object(&mut need, operation, headers, now_ms);
+            // The handler refuses tags that are malformed.
+            add_for_new_object(&mut need, headers, &tags::requested(headers).unwrap_or_default(), now_ms);
             need.creates_object = Some(operation != Operation::CreateMultipartUpload);
         }
         Operation::UploadPart | Operation::UploadPartCopy | Operation::CompleteMultipartUpload => {
-            need.continues_upload = true;
+            need.defer_description();
             need.creates_object = Some(operation == Operation::CompleteMultipartUpload);
         }
         Operation::ListObjects
@@ -48,6 +59,23 @@ pub fn of_request(
         _ => {}
     }
     need
+}
+
+/// What a PUT with these headers and tags needs. Every way of writing an object is judged by it.
+pub fn to_put(key: &str, headers: &HeaderMap, tags: &Tags, now_ms: u64) -> RequiredPermissions {
+    let mut need = on_key(Operation::PutObject, Some(key), None, headers);
+    add_for_new_object(&mut need, headers, tags, now_ms);
+    need
+}
+
+/// What is enough to put objects below `prefix`, whatever they are like.
+pub fn to_put_anything(prefix: &str) -> RequiredPermissions {
+    RequiredPermissions {
+        rights: vec![PUT, TAG_NEW, GRANT_NEW],
+        is_for_any_object: true,
+        creates_object: Some(true),
+        ..on_subtree(&[], prefix)
+    }
 }
 
 /// What an operation needs on any key: the source of a copy, or one key of a DeleteObjects.
@@ -169,18 +197,16 @@ fn add_for_new_bucket(need: &mut RequiredPermissions, headers: &HeaderMap) {
     }
 }
 
-/// Adds what the headers of a write require. Malformed headers set no condition keys here, since the handler refuses
-/// them.
-fn add_for_new_object(need: &mut RequiredPermissions, operation: Operation, headers: &HeaderMap, now_ms: u64) {
-    let text = |name| headers::text(headers, name).ok().flatten();
+/// Adds what the headers and tags of a write require. Malformed headers set no condition keys here, since the handler refuses them.
+fn add_for_new_object(need: &mut RequiredPermissions, headers: &HeaderMap, tags: &Tags, now_ms: u64) {
+    need.creates_object = Some(true);
     if acl_request::grants_to_others(headers) {
         need.rights.push(GRANT_NEW);
         need.sole_grantee = acl_request::sole_grantee(headers);
     }
-    let tags = tags::requested(headers).unwrap_or_default();
-    if !tags.is_empty() && (operation != Operation::CopyObject || text("x-amz-tagging-directive") == Some("REPLACE")) {
+    if !tags.is_empty() {
         need.rights.push(TAG_NEW);
-        need.state_tags(&tags);
+        need.state_tags(tags);
     }
     let lock = lock_in_headers(headers);
     need.rights.extend(lock.mode.map(|_| Right::new("s3:PutObjectRetention")));

@@ -11,22 +11,11 @@ use policy::policy::Request;
 use policy::principal::{AccountId, Caller};
 use proto::rows::BucketKind;
 
-use super::required::{RequiredPermissions, Right};
+use super::required::{DESCRIBING_KEYS, RequiredPermissions, Right};
 use super::{controls, snapshot_path};
 use crate::accounts::context::GlobalContext;
 use crate::accounts::sender::Identity;
 use crate::authentication::Mechanism;
-
-/// The beginnings of the condition keys that only the request which creates an upload can have.
-const OF_CREATION: [&str; 7] = [
-    "s3:object-lock-",
-    "s3:requestobjecttag",
-    "s3:x-amz-acl",
-    "s3:x-amz-grant-",
-    "s3:x-amz-server-side-encryption",
-    "s3:x-amz-storage-class",
-    "s3:x-amz-website-",
-];
 
 /// Everything that a decision depends on.
 #[derive(Clone, Copy)]
@@ -57,6 +46,20 @@ impl PolicyContext<'_> {
         };
         let global = GlobalContext { identity: without_own_rights, ..self.global };
         self.allow_by_all_policies() && PolicyContext { global, ..*self }.allow_by_all_policies()
+    }
+
+    /// For an operator who has signed in, and needs no Allow: whether the role's Deny statements and its boundary leave the rights.
+    pub fn leave_to_operator(&self) -> bool {
+        let resource = &self.resource_in(self.bucket.name_in_policies());
+        let is_left = |right: &Right| self.global.identity.is_left_to_operator(right.action, resource, self);
+        self.need.rights_in(&self.bucket.owner).all(is_left) && !(self.need.is_for_subtree && self.is_subtree_divided())
+    }
+
+    fn resource_in(&self, bucket: &str) -> String {
+        match &self.need.key {
+            Some(key) => format!("arn:aws:s3:::{bucket}/{key}"),
+            None => format!("arn:aws:s3:::{bucket}"),
+        }
     }
 
     fn allow_by_all_policies(&self) -> bool {
@@ -136,11 +139,7 @@ impl PolicyContext<'_> {
     }
 
     fn evaluate(&self, right: &Right, bucket_owner: AccountId) -> Decision {
-        let resource_in = |bucket: &str| match &self.need.key {
-            Some(key) => format!("arn:aws:s3:::{bucket}/{key}"),
-            None => format!("arn:aws:s3:::{bucket}"),
-        };
-        let resource = &resource_in(self.bucket.name_in_policies());
+        let resource = &self.resource_in(self.bucket.name_in_policies());
         let is_withheld = self.is_withheld(right);
         let identity = self.global.identity;
         let permission = right.permission.filter(|_| controls::has_acls(self.bucket) && !identity.is_root);
@@ -160,7 +159,7 @@ impl PolicyContext<'_> {
         };
         let context = &CopyContext {
             request: self,
-            source_resources: self.bucket.restricting_names().map(|name| resource_in(name)).collect(),
+            source_resources: self.bucket.restricting_names().map(|name| self.resource_in(name)).collect(),
             // The root of the owning account is exempt: it could change the policy anyway, and must be able to get old
             // objects back. The tags of the files in a subtree are not known at all.
             has_old_tags: self.need.is_for_subtree
@@ -202,6 +201,10 @@ impl Context for PolicyContext<'_> {
     }
 
     fn is_settled(&self, key: &ConditionKey) -> bool {
-        self.need.continues_upload && OF_CREATION.iter().any(|beginning| key.name.starts_with(beginning))
+        self.need.deferred_keys.iter().any(|beginning| key.name.starts_with(beginning))
+    }
+
+    fn is_outdated(&self, key: &ConditionKey) -> bool {
+        self.need.is_for_any_object && DESCRIBING_KEYS.iter().any(|beginning| key.name.starts_with(beginning))
     }
 }

@@ -22,12 +22,12 @@ use types::names::{BucketName, ObjectKey};
 
 use super::permissions;
 use super::policy_context::PolicyContext;
-use super::required::RequiredPermissions;
+use super::required::{RequiredPermissions, Right};
 use crate::accounts::context::GlobalContext;
 use crate::accounts::peer::Peer;
 use crate::accounts::sender::Identity;
 use crate::authentication::{Authenticated, Mechanism};
-use crate::errors::{Code, S3Result};
+use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Gateway;
 
 /// Decides a request, and again whenever the metaserver finds that the decision rests on old policies.
@@ -40,6 +40,8 @@ pub struct RequestAuthorizer {
     /// because of the time that it took.
     now_ms: u64,
     identity: RefCell<Identity>,
+    /// The session of an operator who has signed in, for whom `identity` is the root of the bucket's account.
+    operator: RefCell<Option<Box<Identity>>>,
     bucket: RefCell<BucketInfo>,
     /// The object that the request has read and is about to change.
     admitted: RefCell<Option<ObjectMeta>>,
@@ -53,24 +55,26 @@ impl RequestAuthorizer {
         bucket: BucketInfo,
         need: Rc<RequiredPermissions>,
     ) -> RequestAuthorizer {
-        let identity = acting_in(&bucket, caller.identity.clone());
-        RequestAuthorizer {
+        let authorizer = RequestAuthorizer {
             gateway: gateway.clone(),
             parts: parts.clone(),
             mechanism: caller.mechanism,
             need,
             now_ms: gateway.platform.clock().unix_ms(),
-            identity: RefCell::new(identity),
+            identity: RefCell::default(),
+            operator: RefCell::default(),
             bucket: RefCell::new(bucket),
             admitted: RefCell::new(None),
-        }
+        };
+        authorizer.act_as(caller.identity.clone());
+        authorizer
     }
 
     /// The bucket, if the sender has the rights that it needs there.
     pub async fn open(self) -> S3Result<BucketInfo> {
         let authorizer = Rc::new(self);
         if !authorizer.allows(&authorizer.need, None) {
-            Box::pin(authorizer.reconsider()).await?;
+            Box::pin(authorizer.reconsider()).await.map_err(|error| authorizer.explained(error))?;
         }
         Ok(authorizer.bucket())
     }
@@ -78,7 +82,7 @@ impl RequestAuthorizer {
     /// As [`Self::open`], with the bucket's settings and the sender's rights as they are now.
     pub async fn open_current(self) -> S3Result<BucketInfo> {
         let authorizer = Rc::new(self);
-        authorizer.reconsider().await?;
+        authorizer.reconsider().await.map_err(|error| authorizer.explained(error))?;
         Ok(authorizer.bucket())
     }
 
@@ -93,7 +97,7 @@ impl RequestAuthorizer {
         let identity = gateway.directory.refresh(&caller.identity).await?.ok_or(Code::InvalidAccessKeyId)?;
         let bucket = BucketInfo { name: name.to_owned(), owner: identity.user.clone(), ..BucketInfo::default() };
         let authorizer = RequestAuthorizer::new(gateway, parts, caller, bucket, need.clone());
-        authorizer.identity.replace(acting_in(&authorizer.bucket.borrow(), identity));
+        authorizer.act_as(identity);
         if authorizer.allows(need, None) { Ok(()) } else { Err(Code::AccessDenied.into()) }
     }
 
@@ -104,8 +108,38 @@ impl RequestAuthorizer {
     pub fn allows(&self, need: &RequiredPermissions, object: Option<&ObjectMeta>) -> bool {
         let identity = &*self.identity.borrow();
         let bucket = &*self.bucket.borrow();
-        let global = GlobalContext::new(identity, &self.parts, &self.gateway.config.region, self.now_ms);
-        PolicyContext { global, mechanism: self.mechanism, bucket, need, object }.allow()
+        let context_of = |identity| {
+            let global = GlobalContext::new(identity, &self.parts, &self.gateway.config.region, self.now_ms);
+            PolicyContext { global, mechanism: self.mechanism, bucket, need, object }
+        };
+        let operator = self.operator.borrow();
+        context_of(identity).allow() && operator.as_deref().is_none_or(|own| context_of(own).leave_to_operator())
+    }
+
+    /// The cluster's root acts as the root of whichever account it operates, and so does an operator who has signed in.
+    fn act_as(&self, mut identity: Identity) {
+        self.operator.replace((identity.is_root && identity.token.is_some()).then(|| Box::new(identity.clone())));
+        if identity.is_root {
+            identity.policies = Default::default();
+            identity.caller = Caller::Root(AccountId::of(&self.bucket.borrow().owner));
+            identity.generation = None;
+        }
+        self.identity.replace(identity);
+    }
+
+    /// The refusal of a write names the action that is missing, because the object may need rights that the request does not show.
+    fn explained(&self, error: ObjectError) -> S3Error {
+        let (ObjectError::Denied, Some(_), Some(key)) = (&error, self.need.creates_object, &self.need.key) else {
+            return error.into();
+        };
+        let alone =
+            |right: &Right| RequiredPermissions { rights: vec![*right], ..RequiredPermissions::clone(&self.need) };
+        let Some(missing) = self.need.rights.iter().find(|right| !self.allows(&alone(right), None)) else {
+            return error.into();
+        };
+        let bucket = &self.bucket.borrow().name;
+        let why = format!("Access Denied: {} is not allowed for this object at {bucket}/{key}.", missing.action);
+        S3Error::new(Code::AccessDenied, why)
     }
 
     fn is_for_stored_object(&self) -> bool {
@@ -139,7 +173,7 @@ impl RequestAuthorizer {
     }
 
     async fn reload(&self) -> Result<(), ObjectError> {
-        let identity = self.identity.borrow().clone();
+        let identity = self.operator.borrow().as_deref().unwrap_or(&self.identity.borrow()).clone();
         let old = self.bucket.borrow().clone();
         let identity = self.gateway.directory.refresh(&identity).await?.ok_or(ObjectError::NoSuchAccessKey)?;
         self.gateway.objects.forget_bucket(&old.name);
@@ -148,25 +182,17 @@ impl RequestAuthorizer {
         if bucket.id != old.id {
             return Err(ObjectError::NoSuchBucket);
         }
-        self.identity.replace(identity);
         self.bucket.replace(bucket);
+        self.act_as(identity);
         Ok(())
     }
 }
 
-/// The cluster's root acts as the root of whichever account it operates. So does an operator who has signed in, whose rights then
-/// depend on no account's entities.
-fn acting_in(bucket: &BucketInfo, mut identity: Identity) -> Identity {
-    if identity.is_root {
-        identity.caller = Caller::Root(AccountId::of(&bucket.owner));
-        identity.generation = None;
-    }
-    identity
-}
-
 impl Authorizer for RequestAuthorizer {
     fn generations(&self) -> Generations {
-        let identity = self.identity.borrow();
+        let acting = self.identity.borrow();
+        let operator = self.operator.borrow();
+        let identity = operator.as_deref().unwrap_or(&acting);
         let bucket = self.bucket.borrow();
         Generations {
             bucket_name: bucket.stored_name().to_owned(),

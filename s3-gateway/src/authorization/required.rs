@@ -9,6 +9,16 @@ use s3_client::dates;
 
 const HOLD_DAYS_MAX: u64 = 36_500;
 
+// The beginnings of the condition keys that describe a new object.
+pub const TAG_KEYS: &str = "s3:requestobjecttag";
+pub const ACL_KEYS: [&str; 2] = ["s3:x-amz-acl", "s3:x-amz-grant-"];
+pub const CLASS_KEY: &str = "s3:x-amz-storage-class";
+pub const ENCRYPTION_KEYS: &str = "s3:x-amz-server-side-encryption";
+pub const LOCK_KEYS: &str = "s3:object-lock-";
+pub const WEBSITE_KEY: &str = "s3:x-amz-website-";
+pub const DESCRIBING_KEYS: [&str; 7] =
+    [TAG_KEYS, ACL_KEYS[0], ACL_KEYS[1], CLASS_KEY, ENCRYPTION_KEYS, LOCK_KEYS, WEBSITE_KEY];
+
 /// An action, and how its resource is judged.
 #[derive(Clone, Copy, Debug)]
 pub struct Right {
@@ -50,8 +60,10 @@ pub struct RequiredPermissions {
     pub is_for_subtree: bool,
     /// Condition keys whose values the operation takes from its parameters or its body.
     pub stated: Vec<(ConditionKey, String)>,
-    /// The request continues a multipart upload, whose headers were judged when it was created.
-    pub continues_upload: bool,
+    /// The beginnings of the condition keys that another check judges: that of the upload's creation, or of the resulting object.
+    pub deferred_keys: Vec<&'static str>,
+    /// Nothing is known about the objects that are written, so each condition that describes one counts against the sender.
+    pub is_for_any_object: bool,
     /// For a write: whether it makes an object visible.
     pub creates_object: Option<bool>,
     /// For a new object or bucket: the account that its ACL gives full control, if the ACL grants nothing else.
@@ -70,6 +82,11 @@ impl RequiredPermissions {
     /// Gives a condition key a value.
     pub fn state(&mut self, key: &str, value: impl Into<String>) {
         self.stated.push((ConditionKey::new(key), value.into()));
+    }
+
+    /// For the first check of a write whose object is not known yet.
+    pub fn defer_description(&mut self) {
+        self.deferred_keys = DESCRIBING_KEYS.to_vec();
     }
 
     pub fn state_tags(&mut self, tags: &BTreeMap<String, String>) {

@@ -23,6 +23,8 @@ use crate::protocol::checksum::ChecksumKind;
 
 /// Batches of one body that may wait for their hashes.
 const LAG_BATCHES: usize = 8;
+/// Bounds the overhead of a body that arrives in tiny pieces.
+const JOB_PIECES_MAX: usize = 1024;
 /// Batches that one job takes if they are waiting.
 const JOB_BATCHES: usize = 4;
 pub const JOB_LEN: usize = 256 << 10;
@@ -217,7 +219,12 @@ impl HashPipeline {
     pub async fn update(&mut self, bytes: &Bytes) -> S3Result<()> {
         self.batch_len += bytes.len();
         self.batch.push(bytes.clone());
-        if self.batch_len >= JOB_LEN { self.send_batch().await } else { Ok(()) }
+        if self.batch_len >= JOB_LEN || self.batch.len() >= JOB_PIECES_MAX { self.send_batch().await } else { Ok(()) }
+    }
+
+    /// Hashes what waits for a full batch, so that it is no longer held.
+    pub async fn flush(&mut self) -> S3Result<()> {
+        if self.batch.is_empty() { Ok(()) } else { self.send_batch().await }
     }
 
     pub async fn finish(mut self) -> S3Result<Digests> {

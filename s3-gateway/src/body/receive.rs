@@ -18,6 +18,10 @@ use super::payload::Payload;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::protocol::checksum::{self, ChecksumKind, DeclaredChecksum};
 
+/// The most memory that one large incoming body may hold: two hash jobs, the connection's buffer, decoding, and the
+/// appends in flight with their parity.
+pub(crate) const BODY_IN_MAX: u64 = 8 << 20;
+
 #[derive(Debug)]
 pub struct Received {
     /// Its MD5 in hex: the ETag.
@@ -110,6 +114,11 @@ impl Receiver {
         self.pipeline.update(&piece).await?;
         writer.write(piece).await?;
         Ok(())
+    }
+
+    /// See [`HashPipeline::flush`].
+    pub async fn flush(&mut self) -> S3Result<()> {
+        self.pipeline.flush().await
     }
 
     pub async fn finish(self) -> S3Result<Received> {

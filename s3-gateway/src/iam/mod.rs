@@ -52,6 +52,8 @@ use crate::protocol::target::RequestTarget;
 
 /// The longest policy, percent-encoded, and a little more.
 const BODY_LEN_MAX: usize = 512 << 10;
+/// A shorter body fits into what its connection may take anyway. Strangers who use up their share so cannot stop ordinary calls.
+const UNRESERVED_LEN_MAX: u64 = 32 << 10;
 /// How often a change is tried while other gateways change the same account.
 const ATTEMPTS_MAX: usize = 20;
 
@@ -106,7 +108,8 @@ async fn read<'a>(gateway: &'a Rc<Gateway>, parts: &'a Parts, body: RequestBody)
     let len = decoded_len(&parts.headers, &SignedPayload::Unsigned)?.unwrap_or(0);
     let meter = body.meter.clone();
     meter.admit(gateway.tenant("")).await?;
-    let _reservation = gateway.reserve_incoming(meter.holder(), len.min(BODY_LEN_MAX as u64))?;
+    let is_reserved = (UNRESERVED_LEN_MAX..=BODY_LEN_MAX as u64).contains(&len);
+    let _reservation = is_reserved.then(|| gateway.reserve_incoming(meter.holder(), len)).transpose()?;
     let reading = Payload::form(&gateway.platform, body, len, patience).collect(BODY_LEN_MAX, Code::ValidationError);
     let (body, _) = clock.timeout(patience, reading).await.map_err(|_| Code::RequestTimeout)??;
     let parameters = Parameters::parse(parts.uri.query().unwrap_or(""), &body)?;
@@ -139,7 +142,7 @@ async fn run(request: &mut QueryRequest<'_>) -> S3Result<Writer> {
     let gateway = request.gateway;
     let action = actions::find(request.parameters.action())?;
     let name = account_name(request).await?;
-    let _one_at_a_time = if action.changes { Some(gateway.iam_changes.lock().await) } else { None };
+    let _one_at_a_time = if action.changes { Some(gateway.iam_turn(&name).await) } else { None };
     for _ in 0..ATTEMPTS_MAX {
         let stored = gateway.directory.current_account(AccountId::of(&name)).await?;
         request.refresh_identity().await?;

@@ -2,6 +2,7 @@
 //!
 //! Invariant: a session has no right that its role or its key lacks, and cannot prolong or widen itself.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use policy::decision::decide_trust;
@@ -9,6 +10,7 @@ use policy::policy::Request;
 use policy::principal::{AccountId, Caller};
 use s3_client::xml::write::Writer;
 use telemetry::audit::note::AuditNote;
+use types::names::ROOT_ACCOUNT;
 
 use super::oidc::WebIdentity;
 use super::parameters::invalid;
@@ -18,6 +20,7 @@ use crate::accounts::account::Account;
 use crate::accounts::entity::{Entity, Kind};
 use crate::accounts::token::{SignedInPerson, Subject, Token};
 use crate::errors::{Code, S3Error, S3Result};
+use crate::sign_in::person::client_of;
 use crate::sign_in::{directory, roles};
 
 pub const NAMESPACE: &str = "https://sts.amazonaws.com/doc/2011-06-15/";
@@ -118,7 +121,9 @@ async fn assume_with_ldap(request: &QueryRequest<'_>, out: &mut Writer) -> S3Res
     let policy = parameters.session_policy(POLICY_LEN_MAX)?;
     let wanted_s = parameters.number("DurationSeconds", DURATION_MIN_S..=u32::MAX.into())?.unwrap_or(HOUR_S);
     let given = |name| parameters.get(name).unwrap_or("");
-    let person = directory::authenticate(gateway, given("LDAPUsername"), given("LDAPPassword")).await?;
+    let person =
+        directory::authenticate(gateway, client_of(request.parts), given("LDAPUsername"), given("LDAPPassword"))
+            .await?;
     let role = parameters.get("RoleArn").filter(|arn| !arn.is_empty());
     let token = roles::token(gateway, &person, role, &AuditNote::of(request.parts)).await?;
     issue(
@@ -191,6 +196,10 @@ impl<'a> RoleRequest<'a> {
         let subject = Subject::Role { id: role.id.clone(), session_name: self.session_name.to_owned() };
         let mut token = Token { context: keys, ..new_token(self.request, &self.account, subject, duration_s)? };
         tags.store_in(&mut token);
+        let sender = &self.request.identity;
+        let accounts = BTreeSet::from_iter(sender.token.iter().flat_map(|first| &first.begun_by).chain([&sender.user]));
+        let is_other = |name: &&String| !["", ROOT_ACCOUNT, &self.account.row.name].contains(&name.as_str());
+        token.begun_by = accounts.into_iter().filter(is_other).cloned().collect();
         // Otherwise a person who has left their group could go from role to role for ever, and without a name.
         if let Some(first) = &self.request.identity.token
             && let Some(person) = &first.person
@@ -223,6 +232,7 @@ fn new_token(request: &QueryRequest<'_>, account: &Account, subject: Subject, du
         context: Vec::new(),
         transitive_tags: Vec::new(),
         person: None,
+        begun_by: Vec::new(),
         issued_ms: request.now_ms,
         expires_ms: request.now_ms + duration_s * 1_000,
         has_old_key: false,

@@ -80,7 +80,8 @@ impl<'a> MissingKey<'a> {
         if let Some(version) = versions.first() {
             let gateway = &self.call.gateway;
             let transferred = &Cell::new(0);
-            Pull { gateway, source: &self.source, bucket: &self.bucket, version, transferred }.run().await?;
+            let meter = self.call.meter.clone();
+            Pull { gateway, source: &self.source, bucket: &self.bucket, version, transferred, meter }.run().await?;
         }
         Ok(())
     }

@@ -232,7 +232,7 @@ impl MigrationJob {
 
     async fn pull(&self, version: &SourceVersion) -> S3Result<Pulled> {
         let MigrationJob { gateway, request: JobRequest { bucket, source, .. }, transferred, .. } = self;
-        Box::pin(Pull { gateway, source, bucket, version, transferred }.run()).await
+        Box::pin(Pull { gateway, source, bucket, version, transferred, meter: Default::default() }.run()).await
     }
 
     async fn copy_version(&self, version: &SourceVersion) -> S3Result<()> {

@@ -31,6 +31,7 @@ use super::walk::SourceVersion;
 use crate::body::payload::BODY_MAX;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Gateway;
+use crate::meter::RequestMeter;
 use crate::operations::call::Call;
 use crate::operations::multipart::complete::{self, KeptEtag};
 use crate::operations::multipart::{self, parts};
@@ -65,6 +66,8 @@ pub(super) struct Pull<'a> {
     pub version: &'a SourceVersion,
     /// Counts the bytes that were transferred.
     pub transferred: &'a Cell<u64>,
+    /// That of the request which has caused the copy, whose account's share of the memory it takes.
+    pub meter: RequestMeter,
 }
 
 /// The tags of an object in the source, whose response to a GET has the headers `head`.
@@ -329,6 +332,7 @@ impl Pull<'_> {
 
     fn call(&self, headers: HeaderMap, query: &str) -> Call {
         let mut call = Call::internal(self.gateway, self.bucket, &self.version.object.key, headers);
+        call.meter = self.meter.clone();
         call.target.query = Query::parse(query).unwrap_or_default();
         Rc::make_mut(&mut call.parts).extensions.insert(self.version.imported);
         call

@@ -94,6 +94,11 @@ impl Call {
         })
     }
 
+    /// Whether it was made by [`Call::internal`].
+    pub fn is_internal(&self) -> bool {
+        self.need.rights.is_empty() && self.caller.mechanism.is_none() && !self.caller.identity.user.is_empty()
+    }
+
     /// Whether a migration makes this write.
     pub fn is_import(&self) -> bool {
         self.parts.extensions.get::<Imported>().is_some()
@@ -145,10 +150,15 @@ impl Call {
     /// Returns the authorized bucket with its current settings and the caller's current rights instead of cached ones.
     /// It is for responses that need no other query.
     pub async fn fresh_bucket(&self) -> S3Result<BucketInfo> {
-        match self.authorize_current(self.own_bucket().await?, self.need.clone()).await {
+        self.fresh_bucket_for(self.need.clone()).await
+    }
+
+    /// The same for other rights than those that the request's headers call for.
+    pub async fn fresh_bucket_for(&self, need: Rc<RequiredPermissions>) -> S3Result<BucketInfo> {
+        match self.authorize_current(self.own_bucket().await?, need.clone()).await {
             // The cached bucket is gone, and another may have its name.
             Err(error) if error.code == Code::NoSuchBucket => {
-                self.authorize_current(self.own_bucket().await?, self.need.clone()).await
+                self.authorize_current(self.own_bucket().await?, need).await
             }
             bucket => bucket,
         }
@@ -167,6 +177,16 @@ impl Call {
     /// `bucket`, if the caller has these rights there. Cached policies may allow it.
     pub async fn authorize(&self, bucket: BucketInfo, need: Rc<RequiredPermissions>) -> S3Result<BucketInfo> {
         self.charged(self.authorizer(bucket, need).open().await?).await
+    }
+
+    /// Like `authorize`, as if the request had these headers.
+    pub async fn authorize_as(
+        &self,
+        parts: Rc<Parts>,
+        bucket: BucketInfo,
+        need: Rc<RequiredPermissions>,
+    ) -> S3Result<BucketInfo> {
+        self.charged(RequestAuthorizer::new(&self.gateway, &parts, &self.caller, bucket, need).open().await?).await
     }
 
     /// Like `authorize`, but with the bucket's current settings and the caller's current rights instead of cached ones.
@@ -237,6 +257,9 @@ impl Call {
     pub async fn small_body(&mut self, len_max: usize) -> S3Result<Vec<u8>> {
         let signed = std::mem::replace(&mut self.caller.payload, SignedPayload::Unsigned);
         let len = payload::decoded_len(&self.parts.headers, &signed)?.unwrap_or(0);
+        if len > len_max as u64 && len <= payload::BODY_MAX {
+            return Err(Code::MalformedXML.into());
+        }
         receive::document(self.take_payload(signed, len)?, &self.parts.headers, len_max).await
     }
 

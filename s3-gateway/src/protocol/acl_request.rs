@@ -1,6 +1,6 @@
 //! An ACL in S3's three spellings: a canned name, grant headers, and a document. Pure.
 
-use http::HeaderMap;
+use http::{HeaderMap, HeaderValue};
 use policy::acl::{Acl, GRANTS_MAX, Grantee, Permission};
 use s3_client::xml::read::{self, Element, Limits};
 use s3_client::xml::write::Writer;
@@ -24,6 +24,65 @@ const GROUPS: [(Grantee, &str); 3] = [
     (Grantee::AuthenticatedUsers, "http://acs.amazonaws.com/groups/global/AuthenticatedUsers"),
     (Grantee::LogDelivery, "http://acs.amazonaws.com/groups/s3/LogDelivery"),
 ];
+
+/// The canned ACLs that grant something to others than the owner.
+const CANNED: [&str; 6] = [
+    "public-read",
+    "public-read-write",
+    "authenticated-read",
+    "bucket-owner-read",
+    "bucket-owner-full-control",
+    "log-delivery-write",
+];
+
+/// The headers with which a PUT asks for an ACL.
+#[derive(Default)]
+pub struct AclSpelling {
+    pub headers: HeaderMap,
+    /// Other values of the same headers that mean the same. A policy may name any of them.
+    pub other_values: Vec<(&'static str, String)>,
+}
+
+/// How a stored ACL is asked for. One that has the grants of a canned ACL in another order has both spellings.
+pub fn spellings(acl: &Acl, owner: &str, bucket_owner: &str) -> Vec<AclSpelling> {
+    if *acl == Acl::private(owner) {
+        return vec![AclSpelling::default()];
+    }
+    let has_same_grants = |other: &Acl| {
+        other.0.iter().all(|grant| acl.0.contains(grant)) && acl.0.iter().all(|grant| other.0.contains(grant))
+    };
+    let mut all = CANNED.into_iter().filter_map(|name| Some((name, Acl::canned(name, owner, bucket_owner)?)));
+    let Some((name, canned)) = all.find(|(_, canned)| has_same_grants(canned)) else { return vec![as_grants(acl)] };
+    let mut by_name = AclSpelling::default();
+    headers::set(&mut by_name.headers, "x-amz-acl", name);
+    if canned == *acl { vec![by_name] } else { vec![as_grants(acl), by_name] }
+}
+
+fn as_grants(acl: &Acl) -> AclSpelling {
+    let mut spelling = AclSpelling::default();
+    for (permission, _, header) in PERMISSIONS {
+        let list = |quote: &str, separator: &str| {
+            let item = |(grantee, _): &(Grantee, Permission)| match grantee {
+                Grantee::Account(name) => format!("id={quote}{name}{quote}"),
+                group => format!("uri={quote}{}{quote}", group_uri(group).unwrap_or("")),
+            };
+            Vec::from_iter(acl.0.iter().filter(|(_, given)| *given == permission).map(item)).join(separator)
+        };
+        let plain = list("", ",");
+        if !plain.is_empty() {
+            let value = HeaderValue::from_bytes(plain.as_bytes());
+            spelling.headers.insert(header, value.unwrap_or(HeaderValue::from_static("")));
+            spelling
+                .other_values
+                .extend([list("", ", "), list("\"", ","), list("\"", ", ")].map(|value| (header, value)));
+        }
+    }
+    spelling
+}
+
+fn group_uri(group: &Grantee) -> Option<&'static str> {
+    GROUPS.iter().find(|(known, _)| known == group).map(|(_, uri)| *uri)
+}
 
 /// Whether the headers may grant something to anybody but the owners. Many clients send `private` with every write.
 pub fn grants_to_others(headers: &HeaderMap) -> bool {
@@ -94,9 +153,7 @@ pub fn document(acl: &Acl, owner: &str) -> String {
         out.open("Grant");
         match grantee {
             Grantee::Account(name) => out.open(&opening("CanonicalUser")).text("ID", name).text("DisplayName", name),
-            group => out
-                .open(&opening("Group"))
-                .optional("URI", GROUPS.iter().find(|(known, _)| known == group).map(|(_, uri)| *uri)),
+            group => out.open(&opening("Group")).optional("URI", group_uri(group)),
         };
         let name = PERMISSIONS.iter().find(|(known, ..)| known == permission).map(|(_, name, _)| *name);
         out.close("Grantee").optional("Permission", name).close("Grant");

@@ -18,7 +18,7 @@ pub const DOCUMENT: Limits = Limits { bytes: 256 << 10, elements: 4096 };
 /// In UTF-16 units, as S3 counts them.
 const KEY_LEN_MAX: usize = 128;
 const VALUE_LEN_MAX: usize = 256;
-const HEADER: &str = "x-amz-tagging";
+pub const HEADER: &str = "x-amz-tagging";
 
 pub fn requested(headers: &HeaderMap) -> S3Result<Tags> {
     let Some(value) = headers.get(HEADER) else { return Ok(Tags::new()) };

@@ -27,9 +27,12 @@ use crate::operations::object::copy;
 use crate::operations::settings::cors;
 use crate::protocol::headers;
 use crate::protocol::operation::Operation;
-use crate::protocol::reply::Reply;
+use crate::protocol::reply::{Reply, ReplyBody};
 use crate::protocol::target::RequestTarget;
 use crate::webhdfs::errors::HdfsError;
+
+/// A shorter one fits into what its connection may take anyway.
+const UNCOUNTED_DOCUMENT_LEN_MAX: usize = 128 << 10;
 
 pub struct Outcome {
     pub reply: Reply,
@@ -181,7 +184,10 @@ async fn try_handle(
         .await);
     }
     call.incoming = progress.incoming.take();
-    let result = dispatch::run(operation, &mut call).await;
+    let mut result = dispatch::run(operation, &mut call).await;
+    if call.parts.method == Method::GET && operation != Operation::GetObject {
+        result = result.and_then(|reply| with_held_document(&call, reply));
+    }
     progress.incoming = call.incoming.take();
     if let Some(record) = &mut progress.record {
         record.deletions = std::mem::take(&mut call.deletions);
@@ -190,6 +196,16 @@ async fn try_handle(
         progress.resource = call.target.resource();
         dispatch::with_names(error, &call.target)
     })
+}
+
+/// A listing or a setting stays in memory for as long as its client does not read it.
+fn with_held_document(call: &Call, mut reply: Reply) -> S3Result<Reply> {
+    if let ReplyBody::Whole(document) = &mut reply.body
+        && document.len() > UNCOUNTED_DOCUMENT_LEN_MAX
+    {
+        *document = call.gateway.hold_document(call.meter.holder(), std::mem::take(document))?;
+    }
+    Ok(reply)
 }
 
 /// Brings the request into the one spelling that the later stages read, and routes it.

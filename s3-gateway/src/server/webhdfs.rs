@@ -34,7 +34,10 @@ async fn issue_token(gateway: &Gateway, parts: &Parts, progress: &mut Progress) 
     progress.operation = "WebHdfsToken";
     progress.audit.action(SERVICE, "TOKEN");
     let body = progress.incoming.take().ok_or(Code::InternalError)?;
-    let credentials = sign_in::offered_credentials(gateway, parts, body).await?;
+    progress.meter.admit(gateway.tenant("")).await?;
+    let reading = sign_in::offered_credentials(gateway, parts, body);
+    let reading = gateway.platform.clock().timeout(gateway.config.header_timeout(), reading);
+    let credentials = reading.await.map_err(|_| Code::RequestTimeout)??;
     let now_ms = gateway.platform.clock().unix_ms();
     let caller = credentials.authenticate(&gateway.directory, now_ms).await?;
     progress.identify(&caller);

@@ -16,6 +16,8 @@ use s3_client::uri;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use platform::fair_budget::Holder;
+
 use super::person::{Person, ask_provider, configured, provider_failed};
 use crate::accounts::issuers::Issuers;
 use crate::accounts::jwt::{Jwt, refused, strings};
@@ -41,18 +43,20 @@ struct CodeFlow {
 /// The provider, with what its discovery document says.
 struct OidcProvider<'a> {
     gateway: &'a Gateway,
+    client: Holder,
     config: &'a OidcConfig,
     document: Value,
 }
 
 #[boxed(?Send)]
-pub async fn start(gateway: &Gateway, redirect_uri: &str) -> S3Result<OidcStarted> {
+pub async fn start(gateway: &Gateway, client: Holder, redirect_uri: &str) -> S3Result<OidcStarted> {
     let config = configured(gateway.config.sign_in.oidc.as_ref(), SignInProvider::Oidc)?;
     if !may_return_to(config, redirect_uri) {
         let why = "This address is not among the console_urls of [sign_in.oidc], so no sign-in may return to it.";
         return Err(S3Error::new(Code::AccessDenied, why));
     }
-    let provider = OidcProvider::discover(gateway, config, &gateway.sign_in_issuers).await.map_err(provider_failed)?;
+    let provider =
+        OidcProvider::discover(gateway, client, config, &gateway.sign_in_issuers).await.map_err(provider_failed)?;
     let endpoint = provider.endpoint("authorization_endpoint").map_err(provider_failed)?;
     let flow = CodeFlow::draw(gateway, redirect_uri);
     let scopes = config.scopes.iter().map(String::as_str).filter(|scope| *scope != "openid");
@@ -73,13 +77,14 @@ pub async fn start(gateway: &Gateway, redirect_uri: &str) -> S3Result<OidcStarte
 }
 
 #[boxed(?Send)]
-pub async fn finish(gateway: &Gateway, request: &FinishOidc) -> S3Result<Person> {
+pub async fn finish(gateway: &Gateway, client: Holder, request: &FinishOidc) -> S3Result<Person> {
     let config = configured(gateway.config.sign_in.oidc.as_ref(), SignInProvider::Oidc)?;
     let flow = CodeFlow::open(gateway, request).await?;
     let flow = flow.ok_or_else(|| {
         refused("This sign-in has expired, was used already, or was not started here. Start it again.")
     })?;
-    let provider = OidcProvider::discover(gateway, config, &gateway.sign_in_issuers).await.map_err(provider_failed)?;
+    let provider =
+        OidcProvider::discover(gateway, client, config, &gateway.sign_in_issuers).await.map_err(provider_failed)?;
     let tokens = provider.redeem(&flow, &request.code).await.map_err(provider_failed)?;
     let id_token =
         tokens["id_token"].as_str().ok_or_else(|| refused("The provider has refused the code. Start again."))?;
@@ -98,7 +103,7 @@ pub async fn finish(gateway: &Gateway, request: &FinishOidc) -> S3Result<Person>
 #[boxed(?Send)]
 pub async fn check(gateway: &Gateway, config: &OidcConfig) -> Result<(), String> {
     let uncached = Issuers::new(gateway.config.sign_in_egress(&gateway.platform), gateway.platform.clock());
-    let provider = OidcProvider::discover(gateway, config, &uncached).await?;
+    let provider = OidcProvider::discover(gateway, Holder::Operator, config, &uncached).await?;
     provider.endpoint("authorization_endpoint")?;
     // A provider checks the client before the code, so a made-up code tests the client's secret.
     let flow = CodeFlow::draw(gateway, config.console_urls.first().map_or("http://127.0.0.1/", String::as_str));
@@ -141,6 +146,7 @@ impl CodeFlow {
 impl<'a> OidcProvider<'a> {
     async fn discover(
         gateway: &'a Gateway,
+        client: Holder,
         config: &'a OidcConfig,
         issuers: &Issuers,
     ) -> Result<OidcProvider<'a>, String> {
@@ -148,7 +154,7 @@ impl<'a> OidcProvider<'a> {
         if document["issuer"] != config.issuer {
             return Err(format!("issuer: the provider calls itself {}", document["issuer"]));
         }
-        let provider = OidcProvider { gateway, config, document };
+        let provider = OidcProvider { gateway, client, config, document };
         provider.endpoint("jwks_uri")?;
         Ok(provider)
     }
@@ -211,7 +217,8 @@ impl<'a> OidcProvider<'a> {
             _ => listed.map(str::to_owned).collect(),
         };
         let name = stated(name_claim).and_then(Value::as_str).unwrap_or(subject).to_owned();
-        Ok(Person { provider: SignInProvider::Oidc, name, own_entry: None, groups })
+        let subject = format!("{}\n{subject}", self.config.issuer);
+        Ok(Person { provider: SignInProvider::Oidc, name, subject, own_entry: None, groups })
     }
 
     async fn fetch(
@@ -228,7 +235,7 @@ impl<'a> OidcProvider<'a> {
                 egress.fetch(method, &url, headers, body.into()).await.map_err(|error| error.to_string())?;
             Ok((status, serde_json::from_slice(&body).unwrap_or_default()))
         };
-        ask_provider(self.gateway, asking).await.map_err(|why| format!("the provider's {endpoint}: {why}"))
+        ask_provider(self.gateway, self.client, asking).await.map_err(|why| format!("the provider's {endpoint}: {why}"))
     }
 }
 

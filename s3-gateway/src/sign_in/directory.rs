@@ -8,6 +8,8 @@ use ldap::connection::{DirectoryUrl, LdapConnection, LdapError, NO_ATTRIBUTE};
 use ldap::filter::{Placeholders, SearchFilter};
 use ldap::names::normalise;
 
+use platform::fair_budget::Holder;
+
 use super::person::{NAME_LEN_MAX, Person, ask_provider, configured, provider_failed};
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Gateway;
@@ -29,7 +31,7 @@ struct FoundUser {
 
 /// An unknown name and a wrong password get the same answer.
 #[boxed(?Send)]
-pub async fn authenticate(gateway: &Gateway, user: &str, password: &str) -> S3Result<Person> {
+pub async fn authenticate(gateway: &Gateway, client: Holder, user: &str, password: &str) -> S3Result<Person> {
     let config = configured(gateway.config.sign_in.ldap.as_ref(), SignInProvider::Ldap)?;
     let wrong = || S3Error::new(Code::AccessDenied, "The user name or the password is wrong.");
     if !(1..=NAME_LEN_MAX).contains(&user.len())
@@ -48,7 +50,7 @@ pub async fn authenticate(gateway: &Gateway, user: &str, password: &str) -> S3Re
             Err(error) => Err(format!("url: {error}")),
         }
     };
-    ask_provider(gateway, asking).await.map_err(provider_failed)?.ok_or_else(wrong)
+    ask_provider(gateway, client, asking).await.map_err(provider_failed)?.ok_or_else(wrong)
 }
 
 /// Tries all that needs no user's password, and says what fails first. With `user`, it returns what the directory says about them.
@@ -63,7 +65,7 @@ pub async fn check(gateway: &Gateway, config: &LdapConfig, user: Option<&str>) -
         let Some(user) = user else { return Ok(None) };
         Ok(Some(search.find(user).await?.ok_or("user_filter: it finds no entry for this user")?.person))
     };
-    ask_provider(gateway, asking).await
+    ask_provider(gateway, Holder::Operator, asking).await
 }
 
 impl<'a> DirectorySearch<'a> {
@@ -91,10 +93,24 @@ impl<'a> DirectorySearch<'a> {
             return Err("user_filter: it finds several entries for one user".into());
         }
         // Directories ignore case and spaces, so the name that was typed is only one of many spellings.
-        let name = entry.value.ok_or_else(|| format!("name_attribute: the user's entry has no {name_attribute}"))?;
+        let name = entry
+            .value
+            .and_then(|value| String::from_utf8(value).ok())
+            .ok_or_else(|| format!("name_attribute: the user's entry has no {name_attribute}"))?;
         let groups = self.groups(Placeholders { user: &name, dn: &entry.dn }).await?;
-        let person = Person { provider: SignInProvider::Ldap, name, own_entry: normalise(&entry.dn), groups };
+        let subject = format!("ldap\n{}", self.lasting_id(&entry.dn).await?);
+        let person = Person { provider: SignInProvider::Ldap, name, subject, own_entry: normalise(&entry.dn), groups };
         Ok(Some(FoundUser { dn: entry.dn, person }))
+    }
+
+    /// An id that stays when the entry is moved, and that a later entry of the same name does not get. Without one, the entry's name.
+    async fn lasting_id(&mut self, dn: &str) -> Result<String, String> {
+        for attribute in ["entryUUID", "objectGUID"] {
+            if let Some(id) = self.connection.attribute(dn, attribute).await.map_err(about("user_base"))? {
+                return Ok(crypto::hash::hex_encode(&id));
+            }
+        }
+        Ok(normalise(dn).unwrap_or_else(|| dn.to_owned()))
     }
 
     async fn groups(&mut self, member: Placeholders<'_>) -> Result<BTreeSet<String>, String> {

@@ -5,6 +5,10 @@ use std::time::Duration;
 
 use admin_api::sign_in::SignInProvider;
 
+use http::request::Parts;
+use platform::fair_budget::Holder;
+
+use crate::accounts::peer::Peer;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Gateway;
 
@@ -15,18 +19,26 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Person {
     pub provider: SignInProvider,
     pub name: String,
+    /// What the provider gives to nobody else, with the provider's own name before it.
+    pub subject: String,
     /// The person's own entry in a directory. It can be mapped like a group, and its role is then the default.
     pub own_entry: Option<String>,
     pub groups: BTreeSet<String>,
 }
 
+/// Those who sign in have no account yet, so each address has a share of the requests to providers.
+pub fn client_of(parts: &Parts) -> Holder {
+    Peer::of(parts).address.map_or(Holder::Unknown, |address| Holder::named(&address.to_string()))
+}
+
 /// Asks a provider. Anybody can cause that, so only a few such requests run at once.
 pub(super) async fn ask_provider<T>(
     gateway: &Gateway,
+    client: Holder,
     asking: impl Future<Output = Result<T, String>>,
 ) -> Result<T, String> {
     let in_turn = async {
-        let _permit = gateway.provider_calls.acquire().await;
+        let _permit = gateway.provider_calls.take(client, 1).await;
         asking.await
     };
     gateway.platform.clock().timeout(TIMEOUT, in_turn).await.map_err(|_| "it has not answered in time")?

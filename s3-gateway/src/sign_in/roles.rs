@@ -7,15 +7,12 @@ use async_recursion::async_recursion as boxed;
 use policy::principal::AccountId;
 use telemetry::audit::note::AuditNote;
 
-use super::groups;
 use super::person::{NAME_LEN_MAX, Person};
+use super::{groups, names};
 use crate::accounts::entity::Entity;
 use crate::accounts::token::{SignedInPerson, Subject, Token};
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Gateway;
-
-/// STS's limit for the name of a session.
-const SESSION_NAME_LEN_MAX: usize = 64;
 
 /// The roles that a person may take.
 pub struct RoleOffer<'a> {
@@ -123,9 +120,8 @@ impl<'a> RoleOffer<'a> {
         note.detail("RoleArn", &role.entity.arn);
         self.gateway.tenant(&role.account).require_active(platform.clock()).await?;
         let name = &self.person.name;
-        let in_arn =
-            |letter: char| if letter.is_ascii_alphanumeric() || "+=,.@-".contains(letter) { letter } else { '_' };
-        let session_name = name.chars().map(in_arn).take(SESSION_NAME_LEN_MAX).collect();
+        names::bind(self.gateway, self.person).await?;
+        let session_name = names::session_name(name);
         let account = AccountId::of(&role.account).0;
         let issued_ms = platform.clock().unix_ms();
         Ok(Token {
@@ -142,6 +138,7 @@ impl<'a> RoleOffer<'a> {
                 account,
                 role_id: role.entity.id.clone(),
             }),
+            begun_by: Vec::new(),
             issued_ms,
             expires_ms: issued_ms + role.entity.session_max_s.min(config.session_max_s) * 1_000,
             has_old_key: false,

@@ -6,7 +6,7 @@
 use std::rc::Rc;
 
 use client::object::Objects;
-use client::object::api::BucketInfo;
+use client::object::api::{BucketInfo, ObjectInfo};
 use http::request::Parts;
 use http::{HeaderValue, StatusCode};
 use proto::level;
@@ -24,6 +24,7 @@ use crate::errors::Code;
 use crate::gateway::Gateway;
 use crate::operations::bucket::callers_buckets;
 use crate::operations::call::Call;
+use crate::operations::object::resulting::{self, ResultingObject, WriteKind};
 use crate::operations::object::write;
 use crate::protocol::operation::Operation;
 use crate::protocol::reply::Reply;
@@ -41,6 +42,11 @@ pub struct HdfsCall {
 pub(super) struct Looked {
     pub tree: BucketInfo,
     pub view: PathView,
+}
+
+pub(super) struct EditableFile {
+    pub tree: BucketInfo,
+    pub file: ObjectInfo,
 }
 
 impl HdfsCall {
@@ -93,6 +99,21 @@ impl HdfsCall {
             Err(error) if error.code == Code::AccessDenied => Err(self.denial(tree, &need).await),
             authorized => Ok(authorized?),
         }
+    }
+
+    /// The file at the request's path and its tree, if the sender may change its bytes. `None` if there is no file.
+    pub(super) async fn editable_file(&self, tree: &BucketInfo) -> HdfsResult<Option<EditableFile>> {
+        let tree = self.authorize(tree, to_edit(&self.path().key)).await?;
+        let file = match self.s3.key() {
+            Ok(key) => self.objects().head_to_edit(&tree, &key).await?,
+            Err(_) => None,
+        };
+        let Some(file) = file else {
+            return self.authorize(&tree, self.on_key(Operation::PutObject)).await.map(|_| None);
+        };
+        let result = ResultingObject { key: &file.key, meta: &file.meta, made_by: WriteKind::Edit };
+        let tree = resulting::authorize(&self.s3, &tree, result).await?;
+        Ok(Some(EditableFile { tree, file }))
     }
 
     /// What the path leads to, for a sender who could learn that from a listing or from HeadObject.
@@ -175,6 +196,13 @@ impl Looked {
 pub(super) fn on_key(operation: Operation, key: &str) -> RequiredPermissions {
     let need = permissions::on_key(operation, Some(key), None, &http::HeaderMap::new());
     RequiredPermissions { creates_object: (operation == Operation::PutObject).then_some(true), ..need }
+}
+
+/// What a write needs before the file that results is known.
+pub(super) fn to_edit(key: &str) -> RequiredPermissions {
+    let mut need = on_key(Operation::PutObject, key);
+    need.defer_description();
+    need
 }
 
 /// What a listing of one directory needs.

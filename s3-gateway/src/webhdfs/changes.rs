@@ -4,7 +4,7 @@ use client::error::ObjectError;
 use proto::tree::change::{NewTime, SetAttributes};
 use proto::tree::paths::{MakeDirectories, PathChange, RemovePath};
 
-use super::call::{HdfsCall, on_key};
+use super::call::{EditableFile, HdfsCall, on_key};
 use super::errors::{Exception, HdfsResult, not_a_file};
 use super::json;
 use crate::authorization::permissions;
@@ -78,18 +78,18 @@ pub async fn delete(call: &HdfsCall) -> HdfsResult<Reply> {
 pub async fn truncate(call: &HdfsCall) -> HdfsResult<Reply> {
     let size: u64 = call.request.value("newlength")?.ok_or_else(|| call.request.invalid("newlength"))?;
     let looked = call.look().await?;
-    let tree = call.authorize(&looked.tree, call.on_key(Operation::PutObject)).await?;
+    let editable = call.editable_file(&looked.tree).await?;
     if looked.is_directory() {
         return Err(not_a_file());
     }
-    let file = looked.view.found.ok_or(Code::NoSuchKey)?.attributes;
+    let (EditableFile { tree, file }, entry) = editable.zip(looked.view.found).ok_or(Code::NoSuchKey)?;
     if size > file.size {
         return Err(Exception::IllegalArgument.because(format!("It has only {} bytes, and cannot grow so.", file.size)));
     }
     let change = PathChange::SetAttributes(Box::new(SetAttributes { size: Some(size), ..SetAttributes::default() }));
     let mut left = Some(file.size);
     while left > Some(size) {
-        left = call.objects().change_path(&tree, &call.path().key, Some(file.inode), change.clone()).await?;
+        left = call.objects().change_file(&tree, &file, entry.attributes.inode, change.clone()).await?;
     }
     Ok(json::boolean(true))
 }

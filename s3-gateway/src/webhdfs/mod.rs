@@ -6,6 +6,7 @@
 pub mod dispatch;
 
 mod changes;
+mod memory;
 mod reading;
 mod rename;
 mod trash;

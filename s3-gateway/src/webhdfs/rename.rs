@@ -3,19 +3,33 @@
 //! Hadoop has two renames. The older one moves its source into a destination that is a directory, and answers `false` to most
 //! failures. The newer one, which has the parameter `renameoptions`, takes the destination literally and reports errors.
 
-use client::object::api::BucketInfo;
+use client::object::api::{BucketInfo, ListQuery, ObjectInfo, ObjectSummary};
+use futures_util::{StreamExt, TryStreamExt, stream};
 use proto::tree::paths::{PathChange, RenamePath};
+use types::names::ObjectKey;
 
-use super::call::{HdfsCall, Looked, on_key};
+use super::call::{HdfsCall, Looked, to_edit};
 use super::errors::{Exception, HdfsResult};
 use super::json;
 use super::request::HdfsPath;
-use crate::authorization::permissions;
 use crate::authorization::required::RequiredPermissions;
+use crate::authorization::{controls, permissions};
 use crate::errors::Code;
-use crate::operations::object::rename::check_carried_rights;
+use crate::operations::object::rename::authorize_move;
+use crate::operations::object::resulting::{self, ResultingObject, WriteKind};
 use crate::protocol::operation::Operation;
 use crate::protocol::reply::Reply;
+
+const PAGE_FILES: usize = 1000;
+const FILES_AT_ONCE: usize = 32;
+/// For its account's share, looking at so many files counts as one request.
+const FILES_PER_REQUEST: u64 = 100;
+
+struct MovedPath {
+    tree: BucketInfo,
+    /// `None` for a directory.
+    file: Option<ObjectInfo>,
+}
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum RenameKind {
@@ -62,8 +76,8 @@ async fn carry_out(call: &mut HdfsCall, mut to: HdfsPath, kind: RenameKind) -> H
     if kind == RenameKind::Older && target.is_directory() {
         to = HdfsPath::parse(&format!("{to}/{}", from.key.rsplit('/').next().unwrap_or_default()))?;
     }
-    let tree = match source.is_directory() {
-        true => authorize_directory(call, &source.tree, &to).await?,
+    let moved = match source.is_directory() {
+        true => MovedPath { tree: authorize_directory(call, &source.tree, &to).await?, file: None },
         false => authorize_file(call, &source.tree, &to).await?,
     };
     target.require_directories_above()?;
@@ -75,7 +89,11 @@ async fn carry_out(call: &mut HdfsCall, mut to: HdfsPath, kind: RenameKind) -> H
         return Err(Exception::Io.because("It cannot move into itself, or take the place of its tree."));
     }
     let change = PathChange::Rename(RenamePath { to: to.key, replaces: kind == RenameKind::Replacing });
-    call.objects().change_path(&tree, &from.key, Some(entry.attributes.inode), change).await?;
+    let inode = entry.attributes.inode;
+    match &moved.file {
+        Some(file) => call.objects().change_file(&moved.tree, file, inode, change).await?,
+        None => call.objects().change_path(&moved.tree, &from.key, Some(inode), change).await?,
+    };
     Ok(true)
 }
 
@@ -83,15 +101,44 @@ async fn authorize_directory(call: &HdfsCall, tree: &BucketInfo, to: &HdfsPath) 
     let writing = permissions::on_subtree(&[Operation::PutObject], &to.prefix());
     call.authorize(tree, RequiredPermissions { creates_object: Some(true), ..writing }).await?;
     let taking = permissions::on_subtree(&[Operation::GetObject, Operation::DeleteObject], &call.path().prefix());
-    call.authorize(tree, taking).await
+    let tree = call.authorize(tree, taking).await?;
+    let blocks_public_acls =
+        controls::has_acls(&tree) && controls::public_block(&tree).is_some_and(|block| block.block_public_acls);
+    match call.s3.authorize(tree.clone(), permissions::to_put_anything(&to.prefix()).into()).await {
+        Ok(_) if !blocks_public_acls => {}
+        Err(error) if error.code != Code::AccessDenied => return Err(error.into()),
+        _ => authorize_each_file(call, &tree, to).await?,
+    }
+    Ok(tree)
 }
 
-async fn authorize_file(call: &mut HdfsCall, tree: &BucketInfo, to: &HdfsPath) -> HdfsResult<BucketInfo> {
-    let writing = on_key(Operation::PutObject, &to.key);
-    call.authorize(tree, writing.clone()).await?;
+/// For a sender who may not put everything there. Only such a sender's rename takes longer with more files.
+async fn authorize_each_file(call: &HdfsCall, tree: &BucketInfo, to: &HdfsPath) -> HdfsResult<()> {
+    let mut query = ListQuery { prefix: call.path().prefix(), max_keys: PAGE_FILES, ..ListQuery::default() };
+    loop {
+        let page = call.objects().list(tree, &query).await?;
+        call.s3.meter.pace(page.objects.len() as u64 / FILES_PER_REQUEST, 0).await?;
+        let prefix = &query.prefix;
+        let judge = async |listed: &ObjectSummary| {
+            let Ok(key) = ObjectKey::new(&listed.key) else { return Ok(()) };
+            let Some(file) = call.objects().head_to_edit(tree, &key).await? else { return Ok(()) };
+            let key = &format!("{}{}", to.prefix(), file.key.strip_prefix(prefix).unwrap_or(&file.key));
+            let result = ResultingObject { key, meta: &file.meta, made_by: WriteKind::Edit };
+            resulting::authorize(&call.s3, tree, result).await.map(drop)
+        };
+        stream::iter(&page.objects).map(judge).buffer_unordered(FILES_AT_ONCE).try_collect::<()>().await?;
+        if !page.truncated {
+            return Ok(());
+        }
+        query.after = page.next_after;
+    }
+}
+
+async fn authorize_file(call: &HdfsCall, tree: &BucketInfo, to: &HdfsPath) -> HdfsResult<MovedPath> {
+    call.authorize(tree, to_edit(&to.key)).await?;
     let readable = call.authorize(tree, call.on_key(Operation::GetObject)).await?;
     let file = call.objects().head_to_edit(&readable, &call.s3.key()?).await?.ok_or(Code::OperationAborted)?;
-    call.s3.need = writing.into();
-    check_carried_rights(&call.s3, tree, &file).await?;
-    call.authorize(tree, call.on_key(Operation::DeleteObject)).await
+    call.authorize(tree, call.on_key(Operation::DeleteObject)).await?;
+    let tree = authorize_move(&call.s3, &readable, &file, &to.key).await?;
+    Ok(MovedPath { tree, file: Some(file) })
 }

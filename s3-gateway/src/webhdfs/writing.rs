@@ -1,6 +1,7 @@
 //! CREATE and APPEND. Hadoop keeps one request open for as long as a program has its file open, and declares no length.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::time::Duration;
 
 use client::blob::writer::BlobWriter;
@@ -12,8 +13,9 @@ use proto::tree::change::SetAttributes;
 use proto::tree::paths::{MakeDirectories, PathChange, PathEntry};
 use types::names::ObjectKey;
 
-use super::call::{HdfsCall, SECOND_STEP};
+use super::call::{EditableFile, HdfsCall, SECOND_STEP};
 use super::errors::{Exception, HdfsResult, not_a_file};
+use super::memory::FileMemory;
 use crate::authorization::snapshot_path;
 use crate::body::payload::Payload;
 use crate::body::receive::{Expected, Received, Receiver};
@@ -26,6 +28,8 @@ use crate::protocol::reply::Reply;
 const PART_LEN: u64 = 512 << 20;
 /// How long a writer may send nothing. A job may compute for long between two row groups of a file.
 const IDLE_MAX: Duration = Duration::from_secs(3600);
+/// A file that has received nothing for this long gives its memory back.
+const IDLE_AFTER: Duration = Duration::from_millis(500);
 /// Hadoop sends these unless a program has chosen others. They leave the choice to the file's directory, as S3 does.
 const USUAL_PERMISSIONS: u32 = 0o644;
 
@@ -42,6 +46,7 @@ struct Transfer<'a> {
     tree: &'a BucketInfo,
     key: ObjectKey,
     payload: Payload,
+    memory: FileMemory,
     /// The inode of a new file's directory, unless that is the top of the tree.
     directory: Option<u64>,
 }
@@ -75,10 +80,10 @@ pub async fn create(call: &mut HdfsCall) -> HdfsResult<Reply> {
 
 /// Fails if another client changes the file meanwhile, as a second writer does in HDFS.
 pub async fn append(call: &mut HdfsCall) -> HdfsResult<Reply> {
-    let tree = call.authorize(&call.tree().await?, call.on_key(Operation::PutObject)).await?;
-    let key = call.s3.key().map_err(|_| Code::NoSuchKey)?;
+    let editable = call.editable_file(&call.tree().await?).await?;
+    call.s3.key().map_err(|_| Code::NoSuchKey)?;
     refuse_in_snapshot(call)?;
-    let Some(mut file) = call.objects().head_to_edit(&tree, &key).await? else {
+    let Some(EditableFile { tree, mut file }) = editable else {
         return Err(if call.look().await?.is_directory() { not_a_file() } else { Code::NoSuchKey.into() });
     };
     if !call.request.flag(SECOND_STEP)? {
@@ -141,12 +146,10 @@ fn refuse_in_snapshot(call: &HdfsCall) -> HdfsResult<()> {
 impl<'a> Transfer<'a> {
     fn begin(call: &'a mut HdfsCall, tree: &'a BucketInfo) -> HdfsResult<Transfer<'a>> {
         let gateway = &call.s3.gateway;
-        let declared = call.s3.header("content-length")?.and_then(|text| text.parse().ok());
-        let len = declared.unwrap_or(PART_LEN).min(PART_LEN);
-        call.s3.reservation = Some(gateway.reserve_incoming(call.s3.meter.holder(), len)?);
+        let memory = FileMemory::new(gateway, call.s3.meter.holder());
         let incoming = call.s3.incoming.take().ok_or(Code::InternalError)?;
         let payload = Payload::of_any_length(&gateway.platform, incoming, IDLE_MAX);
-        Ok(Transfer { key: call.s3.key()?, call, tree, payload, directory: None })
+        Ok(Transfer { key: call.s3.key()?, call, tree, payload, memory, directory: None })
     }
 
     async fn create(mut self, mut meta: ObjectMeta, conditions: &WriteConditions) -> HdfsResult<()> {
@@ -217,9 +220,16 @@ impl<'a> Transfer<'a> {
     async fn receive(&mut self, mut writer: BlobWriter) -> HdfsResult<Part> {
         let gateway = &self.call.s3.gateway;
         let mut receiver = Receiver::new(&gateway.platform, &gateway.md5_queue, Expected::default());
-        while receiver.received_len() < PART_LEN
-            && let Some(piece) = self.payload.next().await?
-        {
+        while receiver.received_len() < PART_LEN {
+            let mut arriving = pin!(self.payload.next());
+            let piece = loop {
+                match gateway.platform.clock().timeout(IDLE_AFTER, &mut arriving).await {
+                    Ok(piece) => break piece?,
+                    Err(_) => self.memory.give_back(&mut receiver, &mut writer).await?,
+                }
+            };
+            let Some(piece) = piece else { break };
+            self.memory.admit(piece.len(), &mut receiver, &mut writer).await?;
             receiver.push(piece, &mut writer).await?;
         }
         let len = receiver.received_len();

@@ -22,7 +22,7 @@ pub(super) struct TreeReport {
 
 impl TreeReport {
     pub fn is_sound(&self) -> bool {
-        self.check.done && self.check.problem_count == 0
+        self.totals.incomplete || self.check.done && self.check.problem_count == 0
     }
 }
 
@@ -35,7 +35,9 @@ pub(super) async fn check_all(platform: &Platform, admin: &Admin) -> Result<Vec<
     };
     let mut reports = Vec::new();
     for totals in trees {
-        reports.push(TreeReport { check: check(platform, admin, &totals.bucket).await?, totals });
+        let check =
+            if totals.incomplete { TreeCheck::default() } else { check(platform, admin, &totals.bucket).await? };
+        reports.push(TreeReport { check, totals });
     }
     Ok(reports)
 }
@@ -59,6 +61,10 @@ pub(super) fn as_text(trees: &[TreeReport]) -> String {
         let found = [check.unheld_orphans, check.over_quota, check.problem_count];
         row.extend(found.map(|count| if check.done { count.to_string() } else { "-".to_owned() }));
         rows.push(row);
+        if totals.incomplete {
+            problems +=
+                &format!("{}: not checked, because its first copy from the other site has not ended\n", totals.bucket);
+        }
         problems.extend(check.problems.iter().map(|what| format!("{}: {}\n", totals.bucket, printable(what))));
     }
     let heads = ["tree", "inodes", "mounts", "orphans", "open orphans", "unheld orphans", "over quota", "problems"];

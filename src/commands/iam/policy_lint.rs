@@ -14,7 +14,13 @@ const IAM_PREFIX: &str = "arn:aws:iam::";
 /// Each warning with the action or resource that it is about.
 pub fn warnings(document: &Value) -> Vec<(&str, String)> {
     let of_routes = ROUTES.iter().flat_map(|route| route.actions()).map(|action| (*action).to_owned()).collect();
-    let known = [policy::actions::all(), s3_gateway::iam::action_names(), of_routes].concat();
+    let known = [
+        policy::actions::all(),
+        s3_gateway::iam::action_names(),
+        of_routes,
+        vec![admin_api::routes::OPERATE.to_owned()],
+    ]
+    .concat();
     let mut warnings = Vec::new();
     for statement in members(&document["Statement"]) {
         let texts = |name: &str| members(&statement[name]).iter().filter_map(Value::as_str).collect::<Vec<_>>();

@@ -1,10 +1,11 @@
-//! `bixi sign-in map|unmap|list|check` for the operator, and `bixi login` for the people who sign in.
+//! `bixi sign-in map|unmap|list|release|check` for the operator, and `bixi login` for the people who sign in.
 
 mod browser;
 pub mod login;
 
 use admin_api::sign_in::{
-    CheckSignIn, DeleteGroupMapping, GroupMapping, ListGroupMappings, PutGroupMapping, SignInProvider, TRUSTS_NO_KEY,
+    CheckSignIn, DeleteGroupMapping, GroupMapping, ListGroupMappings, PutGroupMapping, ReleaseName, SignInProvider,
+    TRUSTS_NO_KEY,
 };
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
@@ -28,6 +29,13 @@ pub enum SignInCommand {
     /// List the groups that have a role
     #[command(visible_alias = "ls")]
     List(ReadArgs),
+    /// Free a name for the next person who signs in with it; that person gets all that policies give to the name
+    Release {
+        /// The name, as the provider spells it
+        name: String,
+        #[command(flatten)]
+        change: ChangeArgs,
+    },
     /// Test the providers, and name what is wrong
     Check {
         /// Also show the groups and roles of this LDAP user
@@ -77,6 +85,7 @@ pub async fn run(platform: Platform, command: SignInCommand) -> Result<(), Failu
         SignInCommand::Map(args) => map(&platform, args).await,
         SignInCommand::Unmap(args) => unmap(&platform, args).await,
         SignInCommand::List(args) => list(&platform, &args).await,
+        SignInCommand::Release { name, change } => release(&platform, name, &change).await,
         SignInCommand::Check { user, read } => check(&platform, user, &read).await,
     }
 }
@@ -146,6 +155,14 @@ async fn unmap(platform: &Platform, args: MappedGroupArgs) -> Result<(), Failure
     unless_dry_run(&args.change, "group", &request.group, "unmapped")?;
     admin.call_for_bytes(&request).await?;
     print_done(&args.change, "group", &request.group, "unmapped")
+}
+
+async fn release(platform: &Platform, name: String, change: &ChangeArgs) -> Result<(), Failure> {
+    let admin = Admin::new(platform, &change.access)?;
+    admin.call(&ListGroupMappings).await?;
+    unless_dry_run(change, "name", &name, "released")?;
+    admin.call_for_bytes(&ReleaseName { name: name.clone() }).await?;
+    print_done(change, "name", &name, "released")
 }
 
 async fn list(platform: &Platform, args: &ReadArgs) -> Result<(), Failure> {

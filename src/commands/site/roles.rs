@@ -13,6 +13,7 @@ use cli::input::times::Moment;
 use cli::output::{end_dry_run, print_result, printable};
 use platform::Platform;
 use platform::clock::Instant;
+use proto::site::own_settings::SiteSetting;
 use s3_client::dates::iso8601;
 use serde_json::json;
 
@@ -43,7 +44,11 @@ pub async fn switchover(platform: &Platform, args: &RoleArgs, detach: bool) -> R
         }
     };
     if !dry_run {
-        wait_until(platform, &admin, &outcomes.datasets, Some(deadline), is_primary).await?;
+        let after = wait_until(platform, &admin, &outcomes.datasets, Some(deadline), is_primary).await?;
+        let has_moved = |dataset: &&Dataset| outcomes.datasets.iter().any(|outcome| outcome.id == dataset.id);
+        if after.datasets.iter().filter(has_moved).any(has_accounts) {
+            name_own_settings();
+        }
     }
     let text =
         if dry_run { "would be written here from now on." } else { "is written here from now on. Nothing was lost." };
@@ -85,14 +90,27 @@ pub async fn failover(platform: &Platform, args: &RoleArgs, at: Option<Moment>, 
         describe(outcome) + &lost
     };
     let reported = report(&args.change, &outcomes, with_losses);
-    let has_accounts = |dataset: &Dataset| dataset.kind == Some(DatasetKind::Accounts) && is_primary(dataset);
     if after.datasets.iter().any(has_accounts) && !before.datasets.iter().any(has_accounts) {
         eprintln!(
             "The other site's root credentials still rule all buckets here. If that site was attacked, find them with bixi key list, \
              and delete them with bixi key delete."
         );
+        name_own_settings();
     }
     reported
+}
+
+fn has_accounts(dataset: &Dataset) -> bool {
+    dataset.kind == Some(DatasetKind::Accounts) && is_primary(dataset)
+}
+
+fn name_own_settings() {
+    eprintln!(
+        "Each site has these for itself. Make those here that the other site had; bixi status names what is lacking."
+    );
+    for setting in SiteSetting::ALL {
+        setting.command().inspect(|command| eprintln!("  {}: {command}", setting.name()));
+    }
 }
 
 pub async fn rejoin(platform: &Platform, args: &RoleArgs) -> Result<(), Failure> {

@@ -1,14 +1,21 @@
 //! Handlers for the targets of events.
 
+use std::collections::BTreeSet;
+
 use admin_api::body::{NoContent, to_json};
 use admin_api::error::{ApiError, ApiResult};
-use admin_api::event_targets::{DeleteEventTarget, EventTarget, EventTargetList, ListEventTargets, PutEventTarget};
+use admin_api::event_targets::{
+    DeleteEventTarget, EventTarget, EventTargetList, GrantEventTarget, ListEventTargets, PutEventTarget,
+};
 use admin_api::routes::Handle;
+use client::error::ObjectError;
 use node::gateways::event_sink::{self, EventSink, SinkSettings};
 use proto::event::AskEvents;
 use proto::operator_setting::OperatorSettingKind;
 use proto::{ask, level};
 use s3_gateway::event_targets;
+use s3_gateway::event_targets::ALL_ACCOUNTS;
+use types::names::BucketName;
 
 use super::AdminCall;
 use super::errors::{meta_error, object_error};
@@ -31,7 +38,9 @@ impl Handle<ListEventTargets> for AdminCall {
             targets
                 .extend(target.webhook.iter().chain(&target.broker).chain(&file).map(|place| described(name, place)));
         }
+        let mut grants = event_targets::grants(gateway).await.map_err(object_error)?;
         for target in &mut targets {
+            target.accounts = grants.remove(&target.name).into_iter().flatten().collect();
             let asked = AskEvents { target: target.name.clone(), only_counts: true, ..AskEvents::default() };
             let queue =
                 self.meta().query(ask::Events(asked)).await.map_err(meta_error)?.event_queue.unwrap_or_default();
@@ -65,6 +74,67 @@ impl Handle<PutEventTarget> for AdminCall {
             accounts.put_operator_setting(KIND, &target.name, &to_json(&target)).await.map_err(object_error)?;
         }
         Ok(NoContent)
+    }
+}
+
+impl Handle<GrantEventTarget> for AdminCall {
+    async fn handle(
+        &self,
+        GrantEventTarget { name, account, granted, dry_run }: GrantEventTarget,
+    ) -> ApiResult<NoContent> {
+        let gateway = &self.parts.gateway;
+        self.require_level(level::SHARED_QUEUES).await?;
+        let before = event_targets::grants(gateway).await.map_err(object_error)?.remove(&name);
+        let mut accounts = before.clone().unwrap_or_default();
+        if granted {
+            if !event_targets::formats(gateway).await.map_err(object_error)?.contains_key(&name) {
+                return Err(ApiError::not_found(format!("there is no event target {name}")));
+            }
+            if account != ALL_ACCOUNTS && !gateway.directory.has_account(&account).await.map_err(object_error)? {
+                return Err(ApiError::not_found(format!("there is no account {account}")));
+            }
+            accounts.insert(account);
+        } else {
+            let was_listed = accounts.remove(&account);
+            self.require_unused(&name, &account, &accounts).await?;
+            if !was_listed {
+                return Err(ApiError::not_found(format!("the event target {name} has no grant for {account}")));
+            }
+        }
+        let stored = self.objects().accounts();
+        let result = match accounts.is_empty() {
+            _ if dry_run => Ok(()),
+            true => stored.remove_operator_setting(OperatorSettingKind::TargetGrants, &name).await,
+            false => stored.put_operator_setting(OperatorSettingKind::TargetGrants, &name, &to_json(&accounts)).await,
+        };
+        result.map(|()| NoContent).map_err(object_error)
+    }
+}
+
+impl AdminCall {
+    /// Stored rules go on sending, so a grant is taken away only when no rule depends on it. `left` are the other grants.
+    async fn require_unused(&self, target: &str, account: &str, left: &BTreeSet<String>) -> ApiResult<()> {
+        if account != ALL_ACCOUNTS && left.contains(ALL_ACCOUNTS) {
+            return Err(ApiError::conflict(format!("all accounts may name {target}; revoke the grant for * first")));
+        }
+        let owner = Some(account).filter(|account| *account != ALL_ACCOUNTS);
+        for listed in self.objects().list_buckets(owner).await.map_err(object_error)? {
+            let Ok(name) = BucketName::new(&listed.name) else { continue };
+            if event_targets::is_granted(Some(left), &listed.owner) {
+                continue;
+            }
+            self.objects().forget_bucket(&listed.name);
+            match self.objects().bucket(&name).await {
+                Ok(bucket) if event_targets::named_by(&bucket).contains(target) => {
+                    let why =
+                        format!("the bucket {} sends its events to {target}; remove that rule first", bucket.name);
+                    return Err(ApiError::conflict(why));
+                }
+                Ok(_) | Err(ObjectError::NoSuchBucket) => {}
+                Err(error) => return Err(object_error(error)),
+            }
+        }
+        Ok(())
     }
 }
 

@@ -182,7 +182,7 @@ impl AdminCall {
     ) -> bool {
         let identity = &self.caller;
         let config = &self.parts.gateway.config;
-        if identity.is_root {
+        if identity.is_root && identity.token.is_none() {
             return true;
         }
         let peer = self.peer;
@@ -193,6 +193,9 @@ impl AdminCall {
         let context =
             ResourceContext { global: GlobalContext { identity, peer, headers, region, now_ms }, owner, terms };
         let context = CopyContext { request: &context, source_resources, has_old_tags: false };
+        if identity.is_root {
+            return identity.is_left_to_operator(action, resource, &context);
+        }
         let request = Request { caller: &identity.caller, action, resource, owner, context: &context };
         may_be_allowed(config.audit.roles.as_ref(), identity, action)
             && (action != CONNECT_DIRECT || granting(identity).iter().any(|policy| policy.allows_by_name(&request)))

@@ -4,14 +4,14 @@ use admin_api::body::NoContent;
 use admin_api::error::{ApiError, ApiResult};
 use admin_api::routes::Handle;
 use admin_api::sign_in::{
-    CheckSignIn, DeleteGroupMapping, GroupMapping, GroupMappingList, ListGroupMappings, PutGroupMapping, SignInCheck,
-    SignInProvider,
+    CheckSignIn, DeleteGroupMapping, GroupMapping, GroupMappingList, ListGroupMappings, PutGroupMapping, ReleaseName,
+    SignInCheck, SignInProvider,
 };
 use futures_util::future::{OptionFuture, join};
 use proto::level;
 use s3_gateway::gateway::Gateway;
 use s3_gateway::sign_in::roles::RoleOffer;
-use s3_gateway::sign_in::{code_flow, directory, groups};
+use s3_gateway::sign_in::{code_flow, directory, groups, names};
 
 use super::AdminCall;
 
@@ -39,6 +39,14 @@ impl Handle<PutGroupMapping> for AdminCall {
 impl Handle<DeleteGroupMapping> for AdminCall {
     async fn handle(&self, DeleteGroupMapping { provider, group }: DeleteGroupMapping) -> ApiResult<NoContent> {
         groups::remove(&self.parts.gateway, provider, &group).await?;
+        Ok(NoContent)
+    }
+}
+
+impl Handle<ReleaseName> for AdminCall {
+    async fn handle(&self, ReleaseName { name }: ReleaseName) -> ApiResult<NoContent> {
+        self.require_level(level::BOUND_NAMES).await?;
+        names::release(&self.parts.gateway, &name).await?;
         Ok(NoContent)
     }
 }

@@ -1,5 +1,6 @@
 //! Handlers for tree buckets and their snapshots.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use admin_api::error::{ApiError, ApiResult};
@@ -78,10 +79,22 @@ impl Handle<ListTrees> for AdminCall {
         let mut trees = Vec::new();
         buckets.retain(|bucket| bucket.kind == BucketKind::Tree);
         self.keep_listable_buckets(&mut buckets)?;
+        let mut incomplete = BTreeSet::new();
         for bucket in buckets {
             let tree = TreeBucket { client: TreeClient::new(self.meta().clone(), bucket.id, STATUS_TIMEOUT), bucket };
-            match tree.read_totals().await {
+            let mut totals = tree.read_totals().await;
+            if totals.is_err() && !incomplete.contains(&tree.bucket.id) {
+                let all = self.usage().await?.usage.into_iter();
+                incomplete = all.filter(|entry| !entry.standing().is_whole()).map(|entry| entry.bucket.id()).collect();
+                // Its first copy may have ended meanwhile.
+                totals = tree.read_totals().await;
+            }
+            match totals {
                 Ok(totals) => trees.push(totals),
+                Err(_) if incomplete.contains(&tree.bucket.id) => {
+                    let BucketInfo { name: bucket, owner: account, .. } = tree.bucket;
+                    trees.push(TreeTotals { bucket, account, incomplete: true, ..TreeTotals::default() });
+                }
                 // Deleted since the listing.
                 Err(Errno::Stale) => {}
                 Err(errno) => return Err(ApiError::unavailable(format!("bucket {}: {errno}", tree.bucket.name))),
@@ -199,6 +212,7 @@ impl TreeBucket {
         Ok(TreeTotals {
             bucket: self.bucket.name.clone(),
             account: self.bucket.owner.clone(),
+            incomplete: false,
             inodes: (status.usage.files + status.usage.directories).try_into().unwrap_or(0),
             mounts: status.mounts.len(),
             orphans: status.orphans,

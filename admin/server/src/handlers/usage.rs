@@ -160,9 +160,12 @@ impl AdminCall {
         for entry in view.account_quotas.iter().filter(|entry| entry.account != NEW_ACCOUNTS) {
             all.entry(&entry.account).or_default().quota = entry.quota;
         }
+        let has_standings = self.objects().has_level(level::STANDINGS).await.map_err(object_error)?;
         for entry in view.usage.iter().filter(|entry| entry.bucket.kind() == BucketKind::Flat) {
             let sum = all.entry(&entry.bucket.owner).or_default();
-            sum.flat = sum.flat.plus(entry.row.usage);
+            if entry.standing().shares_quota() || !has_standings {
+                sum.flat = sum.flat.plus(entry.row.usage);
+            }
         }
         for entry in &view.account_storage {
             all.entry(&entry.account).or_default().other = entry.clone();

@@ -17,11 +17,12 @@ use proto::level;
 use proto::operations::Body;
 use proto::outcome::Progress;
 use proto::refusal::Refusal;
+use proto::standing::LEDGER_BUCKET_PREFIX;
 use types::ids::Partition;
 use types::names::{BucketName, ObjectKey, ROOT_ACCOUNT};
 
 use super::csv;
-use super::stored::{self, BUCKET_PREFIX, Detail, Sums};
+use super::stored::{self, Detail, Sums};
 
 const PERIOD: Duration = Duration::from_secs(30);
 
@@ -100,7 +101,7 @@ impl LedgerArchive {
                 saved => return saved,
             }
         }
-        let name = format!("{BUCKET_PREFIX}{:016x}", self.objects.meta().platform().random().next_u64());
+        let name = format!("{LEDGER_BUCKET_PREFIX}{:016x}", self.objects.meta().platform().random().next_u64());
         let bucket = self.objects.create_bucket(&BucketName::new(&name).expect("a valid name"), ROOT_ACCOUNT).await?;
         self.put_both(&bucket, row, &lines).await
     }

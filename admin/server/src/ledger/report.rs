@@ -74,7 +74,7 @@ async fn saved_hours(
     hours: &Range<u64>,
 ) -> Result<BTreeMap<(u64, String), HourSource>, ObjectError> {
     let mut sources = BTreeMap::new();
-    for bucket in stored::buckets(objects).await? {
+    for bucket in stored::readable_buckets(objects).await? {
         let after = format!("{prefix}{}", stored::hour_text(hours.start));
         let query = ListQuery { prefix: prefix.to_owned(), delimiter: String::new(), after, max_keys: 5 * PAGE_FILES };
         for object in objects.list(&bucket, &query).await?.objects {

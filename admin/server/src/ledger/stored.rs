@@ -12,8 +12,6 @@ use proto::{ask, class};
 use s3_client::dates::{iso8601, parse_iso8601};
 use types::names::ROOT_ACCOUNT;
 
-/// Random digits follow, so that neither a tenant nor the other site can have the name.
-pub(super) const BUCKET_PREFIX: &str = "bixi-usage-";
 const HOUR_TEXT_LEN: usize = "2027-01-31T12".len();
 
 pub(super) type Sums = BTreeMap<LineSubject, Consumption>;
@@ -48,9 +46,18 @@ pub(super) fn hour_of_file(name: &str) -> Option<u64> {
 
 /// There can be several: the ledger goes on in a new bucket when its old one becomes a standby's copy.
 pub(super) async fn buckets(objects: &Objects) -> Result<Vec<BucketInfo>, ObjectError> {
-    let is_suffix = |digits: &str| digits.len() == 16 && u64::from_str_radix(digits, 16).is_ok();
     let mut all = objects.list_buckets(Some(ROOT_ACCOUNT)).await?;
-    all.retain(|bucket| bucket.name.strip_prefix(BUCKET_PREFIX).is_some_and(is_suffix));
+    all.retain(|bucket| proto::standing::is_ledger_bucket(&bucket.owner, &bucket.name));
+    Ok(all)
+}
+
+/// Leaves out the other site's ledger while its first copy is under way.
+pub(super) async fn readable_buckets(objects: &Objects) -> Result<Vec<BucketInfo>, ObjectError> {
+    let mut all = buckets(objects).await?;
+    if !all.is_empty() {
+        let usage = objects.meta().query(ask::Usage).await?.usage;
+        all.retain(|bucket| !usage.iter().any(|entry| entry.bucket.id() == bucket.id && !entry.standing().is_whole()));
+    }
     Ok(all)
 }
 

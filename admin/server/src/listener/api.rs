@@ -16,6 +16,7 @@ use http::request::Parts;
 use http::{HeaderMap, Request};
 use http_body_util::{BodyExt, Limited};
 use platform::fair_budget::Holder;
+use s3_gateway::accounts::context::GlobalContext;
 use s3_gateway::accounts::peer::Peer;
 use s3_gateway::accounts::sender::Identity;
 use s3_gateway::authentication::Verifier;
@@ -183,15 +184,15 @@ impl AdminApi {
             ("POST", "/console/session") => self.console.sign_in(&self.verifier, parts).await,
             ("GET", "/console/session") => self.console.show_session(parts).await,
             ("DELETE", "/console/session") => self.console.sign_out(parts).await,
-            ("POST", "/console/link") => self.console.share(parts, self.read_body(incoming, BODY_MAX)).await,
+            ("POST", "/console/link") => self.console.share(parts, self.read_body_of_stranger(incoming)).await,
             ("POST", LDAP_PATH) => {
-                sign_in::by_ldap(&self.gateway, parts, &self.read_body(incoming, BODY_MAX).await?).await
+                sign_in::by_ldap(&self.gateway, parts, &self.read_body_of_stranger(incoming).await?).await
             }
             ("POST", OIDC_START_PATH) => {
-                sign_in::start_oidc(&self.gateway, &self.read_body(incoming, BODY_MAX).await?).await
+                sign_in::start_oidc(&self.gateway, parts, &self.read_body_of_stranger(incoming).await?).await
             }
             ("POST", OIDC_FINISH_PATH) => {
-                sign_in::finish_oidc(&self.gateway, parts, &self.read_body(incoming, BODY_MAX).await?).await
+                sign_in::finish_oidc(&self.gateway, parts, &self.read_body_of_stranger(incoming).await?).await
             }
             ("GET", node_addresses::PATH) => {
                 let (_, signature) = self.authenticate(parts).await?;
@@ -219,6 +220,9 @@ impl AdminApi {
         let found = Route::find(parts.method.as_str(), parts.uri.path());
         let (route, parameters) = found.ok_or_else(|| ApiError::not_found(NO_ROUTE))?;
         let caller = permissions::authorize(self.gateway.config.audit.roles.as_ref(), identity, route, parameters)?;
+        let Gateway { config, platform, .. } = &*self.gateway;
+        let context = GlobalContext::new(identity, parts, &config.region, platform.clock().unix_ms());
+        permissions::require_left_to_operator(&context)?;
         Ok(Admitted::new(route, parameters, caller, parts))
     }
 
@@ -302,10 +306,16 @@ impl AdminApi {
         let deadline = clock.now() + BODY_TIMEOUT;
         loop {
             match self.gateway.reserve_incoming(holder, len as u64) {
-                Err(_) if clock.now() < deadline => clock.sleep(MEMORY_PAUSE).await,
+                Err(error) if error.code == Code::SlowDown && clock.now() < deadline => clock.sleep(MEMORY_PAUSE).await,
                 reserved => return Ok(reserved?),
             }
         }
+    }
+
+    /// The connection can be evicted while it waits, since anybody can stall such a request.
+    async fn read_body_of_stranger(&self, incoming: RequestBody) -> ApiResult<Bytes> {
+        incoming.meter.clone().admit(self.gateway.tenant("")).await?;
+        self.read_body(incoming, BODY_MAX).await
     }
 
     async fn read_body(&self, incoming: RequestBody, len_max: usize) -> ApiResult<Bytes> {

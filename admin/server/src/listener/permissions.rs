@@ -6,21 +6,23 @@
 use std::rc::Rc;
 
 use admin_api::error::{ApiError, ApiResult};
-use admin_api::routes::{Access, CONNECT_DIRECT, Request, Route};
+use admin_api::routes::{Access, CONNECT_DIRECT, OPERATE, Request, Route};
 use admin_api::status::GetStatus;
 use policy::policy::Policy;
 use policy::principal::Caller;
+use s3_gateway::accounts::context::GlobalContext;
 use s3_gateway::accounts::sender::Identity;
 use telemetry::audit::config::{Role, Roles};
 use types::names::ROOT_ACCOUNT;
 
 /// Path prefixes and their roles. All other routes belong to the system administrator.
-const OWNERS: [(&str, Role); 10] = [
+const OWNERS: [(&str, Role); 11] = [
     ("/v1/audit", Role::Audit),
     ("/v1/keys", Role::Security),
     ("/v1/access", Role::Security),
     ("/v1/kms", Role::Security),
     ("/v1/sign-in/groups", Role::Security),
+    ("/v1/sign-in/names", Role::Security),
     ("/v1/cluster/authority", Role::Security),
     // A pairing hands all keys and data to another cluster.
     ("/v1/site/token", Role::Security),
@@ -36,7 +38,7 @@ pub fn authorize(roles: Option<&Roles>, sender: &Identity, route: &Route, parame
         return Err(denied("this is a root key of the other site; the admin API takes this site's own"));
     }
     let is_account_key = sender.entity.is_none() && sender.token.is_none();
-    let owner = OWNERS.iter().find(|(prefix, _)| route.path.starts_with(prefix)).map_or(Role::System, |row| row.1);
+    let owner = role_of(route);
     let is_root = roles.map_or(sender.is_root, |roles| is_account_key && roles.of(&sender.access_key) == Some(owner));
     let only_for_role = || denied(format!("only the {} administrator may do this", owner.name()));
     match route.access {
@@ -62,6 +64,19 @@ pub fn authorize(roles: Option<&Roles>, sender: &Identity, route: &Route, parame
         return Err(denied("this key has an administrator's role; take it out of [audit.roles] first"));
     }
     Ok(Identity { is_root, ..sender.clone() })
+}
+
+/// Fails if the role of an operator who has signed in denies the admin API. A handler judges its own actions too.
+pub fn require_left_to_operator(context: &GlobalContext<'_>) -> ApiResult<()> {
+    let sender = context.identity;
+    match sender.is_root && !sender.is_left_to_operator(OPERATE, "*", context) {
+        true => Err(denied(format!("a policy of {} denies {OPERATE}", sender.caller.arn()))),
+        false => Ok(()),
+    }
+}
+
+fn role_of(route: &Route) -> Role {
+    OWNERS.iter().find(|(prefix, _)| route.path.starts_with(prefix)).map_or(Role::System, |row| row.1)
 }
 
 /// Whether the action can be allowed on some resource to a sender that is not the operator.

@@ -5,6 +5,7 @@ use admin_api::error::{ApiError, ApiResult};
 use admin_api::sign_in::{FinishOidc, LdapSignIn, SignInMethods, StartOidc};
 use http::request::Parts;
 use s3_gateway::gateway::Gateway;
+use s3_gateway::sign_in::person::client_of;
 use s3_gateway::sign_in::{code_flow, directory, roles};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -22,18 +23,18 @@ pub async fn by_ldap(gateway: &Gateway, parts: &Parts, body: &[u8]) -> ApiResult
     let LdapSignIn { user, password, role } = parse(body)?;
     let note = AuditNote::of(parts);
     note.detail("LDAPUsername", &user);
-    let person = directory::authenticate(gateway, &user, &password).await?;
+    let person = directory::authenticate(gateway, client_of(parts), &user, &password).await?;
     Ok(respond(roles::sign_in(gateway, &person, role.as_deref(), &note).await?))
 }
 
-pub async fn start_oidc(gateway: &Gateway, body: &[u8]) -> ApiResult<AdminResponse> {
+pub async fn start_oidc(gateway: &Gateway, parts: &Parts, body: &[u8]) -> ApiResult<AdminResponse> {
     let StartOidc { redirect_uri } = parse(body)?;
-    Ok(respond(code_flow::start(gateway, &redirect_uri).await?))
+    Ok(respond(code_flow::start(gateway, client_of(parts), &redirect_uri).await?))
 }
 
 pub async fn finish_oidc(gateway: &Gateway, parts: &Parts, body: &[u8]) -> ApiResult<AdminResponse> {
     let request: FinishOidc = parse(body)?;
-    let person = code_flow::finish(gateway, &request).await?;
+    let person = code_flow::finish(gateway, client_of(parts), &request).await?;
     Ok(respond(roles::sign_in(gateway, &person, request.role.as_deref(), &AuditNote::of(parts)).await?))
 }
 

@@ -112,10 +112,13 @@ impl Evidence<'_> {
         all.extend(self.no_metadata_backup());
         let site = self.survey.health.site.iter();
         all.extend(site.clone().flat_map(second_site::causes).map(|(code, cause)| finding(code, Level::Care, cause)));
-        all.extend(site.flat_map(second_site::gaps).map(|(code, cause)| finding(code, Level::Note, cause)));
+        let lacking_targets = &self.survey.health.lacking_targets;
+        let gaps = site.flat_map(|site| second_site::gaps(site, lacking_targets));
+        all.extend(gaps.map(|(code, cause)| finding(code, Level::Note, cause)));
         all.extend(remotes::causes(&self.survey.health.remotes).map(|(code, cause)| finding(code, Level::Care, cause)));
         all.extend(waiting_files(&self.survey.health.awaited_by_cold_files));
         all.extend(self.survey.health.servers.iter().filter_map(failing_cache));
+        all.extend(event_targets_lacking(lacking_targets));
         all.extend(event_targets_down(&self.survey.health.servers));
         all.extend(self.survey.health.servers.iter().filter_map(failing_worker));
         all.extend(self.overdue_checks());
@@ -317,6 +320,12 @@ fn finding(code: &str, level: Level, cause: Sentence) -> Finding {
     let title = sentence!(&format!("finding.{code}.title"));
     let remedy = Sentence::new(&format!("finding.{code}.remedy"), cause.values.clone());
     Finding { code: code.to_owned(), level, machine: None, disk: None, title, cause, remedy }
+}
+
+fn event_targets_lacking(names: &[String]) -> Option<Finding> {
+    let cause = sentence!("finding.event_target_down.cause_lacking", names = names.join(", "));
+    let remedy = sentence!("finding.event_target_down.remedy_lacking");
+    (!names.is_empty()).then(|| Finding { remedy, ..finding("event_target_down", Level::Care, cause) })
 }
 
 /// One finding for each target, however many machines fail to reach it.

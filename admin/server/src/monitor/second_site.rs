@@ -2,6 +2,7 @@
 
 use admin_api::overview::{Level, Verdict};
 use i18n::{Sentence, sentence};
+use proto::site::own_settings::SiteSetting;
 use proto::site::query::{Progress, SiteHealth};
 use proto::site::rows::{Coverage, Role};
 
@@ -41,7 +42,8 @@ pub fn answer(site: &SiteHealth) -> Verdict {
     };
     let level = if uncopied == 0 && causes(site).next().is_none() { Level::Whole } else { Level::Care };
     let verdict = Verdict::new(level, sentence!(code, name = site.name, peer = site.peer));
-    gaps(site).fold(verdict.with(awaited_handover(site)).with(lag), |verdict, (_, cause)| verdict.with(Some(cause)))
+    gaps(site, &[])
+        .fold(verdict.with(awaited_handover(site)).with(lag), |verdict, (_, cause)| verdict.with(Some(cause)))
 }
 
 /// `None` unless every dataset has a complete copy.
@@ -65,9 +67,44 @@ pub(super) fn causes(site: &SiteHealth) -> impl Iterator<Item = (&'static str, S
 }
 
 /// Like [`causes`], for what is not protected although nothing has failed.
-pub(super) fn gaps(site: &SiteHealth) -> impl Iterator<Item = (&'static str, Sentence)> {
-    let gaps = [("site_unmirrored", unmirrored(site)), ("protection_left_behind", left_behind(site))];
+pub(super) fn gaps(
+    site: &SiteHealth,
+    lacking_targets: &[String],
+) -> impl Iterator<Item = (&'static str, Sentence)> + use<> {
+    let own_settings = settings_left_behind(site, lacking_targets);
+    let left_behind = match (left_behind(site), own_settings) {
+        (Some(first), Some(second)) => {
+            Some(sentence!("finding.protection_left_behind.cause_all", first = first, second = second))
+        }
+        (first, second) => first.or(second),
+    };
+    let gaps = [("site_unmirrored", unmirrored(site)), ("protection_left_behind", left_behind)];
     gaps.into_iter().filter_map(|(code, cause)| Some((code, cause?)))
+}
+
+/// The other settings that the site which has taken over lacks. Only that site knows which targets it lacks.
+fn settings_left_behind(site: &SiteHealth, lacking_targets: &[String]) -> Option<Sentence> {
+    let views = [
+        (&site.name, &site.coverage, &site.peer_coverage, lacking_targets),
+        (&site.peer, &site.peer_coverage, &site.coverage, &[]),
+    ];
+    let (primary, own, other, targets) =
+        views.into_iter().find(|(name, own, ..)| own.has_taken_over && !name.is_empty())?;
+    let lacking = |setting: SiteSetting| match setting {
+        SiteSetting::BackupPlans | SiteSetting::ReplicationRules | SiteSetting::SignInNames => None,
+        SiteSetting::EventTargets => (!targets.is_empty())
+            .then(|| sentence!("finding.protection_left_behind.targets", names = targets.join(", "))),
+        SiteSetting::GroupMappings => (other.has_group_mappings && !own.has_group_mappings)
+            .then(|| sentence!("finding.protection_left_behind.groups")),
+        SiteSetting::StorageClasses => {
+            let classes = other.classes.iter().filter(|class| !own.classes.contains(class));
+            let names = Vec::from_iter(classes.filter_map(|class| proto::class::NAMES.get(*class as usize).copied()));
+            (!names.is_empty()).then(|| sentence!("finding.protection_left_behind.classes", names = names.join(", ")))
+        }
+    };
+    let join = |first, second| sentence!("finding.protection_left_behind.cause_all", first = first, second = second);
+    let what = SiteSetting::ALL.into_iter().filter_map(lacking).reduce(join)?;
+    Some(sentence!("finding.protection_left_behind.cause_settings", primary = primary, what = what))
 }
 
 fn went_back(site: &SiteHealth) -> Option<Sentence> {

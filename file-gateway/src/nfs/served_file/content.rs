@@ -36,7 +36,8 @@ impl ServedFile {
         self.require_any(&attributes, &[access::READ, access::EXECUTE]).await?;
         let Attributes { version, changed, .. } = attributes;
         let wanted = WantedBytes { bucket: self.id.bucket, inode: self.id.inode, version, changed, offset, len };
-        let Some(data) = self.tree.slow_reads.read(self.tree.mount.tree(), file, wanted).await? else {
+        let Some(data) = self.tree.slow_reads.read(self.tree.holder, self.tree.mount.tree(), file, wanted).await?
+        else {
             return Ok(None);
         };
         let is_at_end = data.len() < len as usize || offset.saturating_add(data.len() as u64) >= attributes.size;

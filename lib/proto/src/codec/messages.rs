@@ -66,6 +66,8 @@ encodable! {
     nfs::NfsAccountRow,
     nfs::NfsClientRow,
     operator_setting::OperatorSetting,
+    crate::sign_in::NameRow,
+    event::EventShareRow,
     lifecycle::Lifecycle,
     lifecycle::LifecycleScanRow,
     lock::DefaultRetention,

@@ -27,6 +27,7 @@
 //! | clone that is being filled | `19` name | CloneRow |
 //! | bucket of an account | `1a` account escaped, bucket u64 | empty |
 //! | entry of a secondary index | `1b` term escaped, the key of the row | empty |
+//! | share of an event queue | `1c` target escaped, account | EventShareRow |
 //! | object | `20` partition u16, bucket u64, key bytes | ObjectRow |
 //! | old version | `21` partition u16, bucket u64, key bytes escaped, !version u64 (null: 0) | ObjectRow |
 //! | upload | `22` partition u16, bucket u64, key escaped, upload u64 | UploadRow |
@@ -83,6 +84,7 @@
 //! | NFS state of an account | `4a 02` account | NfsAccountRow |
 //! | file with NFS locks | `4a 03` holder u64, export u64, bucket u64, inode u64 | LockedFileRow |
 //! | last holder of NFS locks | `4a 04` | CounterRow |
+//! | name of a person who has signed in | `4c` name | NameRow |
 //! | applied | `f0` | applied index, term, configuration (the store's own) |
 //!
 //! All integers are big-endian. "Escaped" writes `00` as `00 ff` and ends with `00 01`, which
@@ -428,6 +430,10 @@ pub fn event_queue(target: &str) -> Vec<u8> {
     Key::table(table::EVENT_QUEUE).bytes(target.as_bytes()).0
 }
 
+pub fn event_share(target: &str, account: &str) -> Vec<u8> {
+    Key::table(table::EVENT_SHARE).escaped(target.as_bytes()).bytes(account.as_bytes()).0
+}
+
 pub fn event(target: &str, sequence: u64) -> Vec<u8> {
     Key::table(table::EVENT).escaped(target.as_bytes()).u64(sequence).0
 }
@@ -437,6 +443,10 @@ pub fn operator_setting(kind: u8, name: &str) -> Vec<u8> {
 }
 
 /// The smallest key that sorts after this one.
+pub fn sign_in_name(name: &str) -> Vec<u8> {
+    [&[table::SIGN_IN_NAME], name.as_bytes()].concat()
+}
+
 pub fn after(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
 }

@@ -215,6 +215,9 @@ pub struct HealthView {
     /// Of a check that each disk has, the one that has ended longest ago.
     #[prost(message, repeated, tag = "26")]
     pub checks: Vec<PeriodicCheck>,
+    /// The first targets for events that buckets name, and that no node has.
+    #[prost(string, repeated, tag = "27")]
+    pub lacking_targets: Vec<String>,
 }
 
 /// A replica whose file system cannot hold a snapshot beside its state.

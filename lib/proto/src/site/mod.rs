@@ -4,6 +4,7 @@
 pub mod change;
 pub mod content;
 pub mod link;
+pub mod own_settings;
 mod paths;
 pub mod query;
 pub mod questions;

@@ -557,6 +557,12 @@ pub struct Coverage {
     /// This site has become the primary of the accounts by a switchover or a failover.
     #[prost(bool, tag = "5")]
     pub has_taken_over: bool,
+    /// Stored since feature level 39, as is the next.
+    #[prost(bool, tag = "6")]
+    pub has_group_mappings: bool,
+    /// The numbers of the storage classes that the operator has set.
+    #[prost(uint32, repeated, tag = "7")]
+    pub classes: Vec<u32>,
 }
 
 #[cfg(test)]

@@ -8,6 +8,8 @@ use prost::{Message, Oneof};
 
 use super::change::SetAttributes;
 use super::rows::{Attributes, Directory};
+use crate::level;
+use crate::object_edits::SeenAccess;
 
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct AskPath {
@@ -57,6 +59,15 @@ pub struct ChangePath {
     pub if_inode: Option<u64>,
     #[prost(oneof = "PathChange", tags = "10,11,12,13,14")]
     pub change: Option<PathChange>,
+    /// It is also refused if the file has other tags or grants now. Since feature level 39.
+    #[prost(message, optional, boxed, tag = "20")]
+    pub if_access: Option<Box<SeenAccess>>,
+}
+
+impl ChangePath {
+    pub(crate) fn level(&self) -> u64 {
+        if self.if_access.is_some() { level::JUDGED_EDITS } else { level::TREE_PATHS }
+    }
 }
 
 #[derive(Clone, PartialEq, Oneof)]

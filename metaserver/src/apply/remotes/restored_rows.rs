@@ -11,6 +11,7 @@ use tree::keys::{INODE, LINK, OBJECT, OLD_VERSION, PARTS, PIECE, REMOVAL};
 use tree::{archive, mirror, s3_rows, withholding};
 use types::ids::{BlobId, BucketId, RemoteId};
 
+use crate::apply::account_quotas::Payer;
 use crate::apply::bucket_rows::{BucketRows, StoredVersion};
 use crate::apply::context::{Applied, Env, refuse};
 use crate::apply::sites::{accounts, blobs, received_rows};
@@ -47,7 +48,7 @@ pub(super) fn write(
         .for_each(|blob| txn.put_bytes(keys::held_blob(BlobHolder::Restore(remote), env.partition, *blob), Vec::new()));
     let file_bytes_now = trees::share(txn, bucket.id())?.files;
     if file_bytes_now != file_bytes {
-        account_quotas::change_other(txn, &bucket.owner, file_bytes, file_bytes_now)?;
+        account_quotas::change_other(txn, Payer::of_bucket(bucket), file_bytes, file_bytes_now)?;
     }
     Ok(())
 }

@@ -21,6 +21,7 @@ use types::ids::{BucketId, RemoteId};
 
 use super::{chain, registry};
 use crate::apply::context::{Applied, Env, refuse};
+use crate::apply::shares;
 use crate::apply::tree_rows::TreeRows;
 use crate::apply::txn::{Row, Txn};
 use crate::apply::{bucket_lookup, buckets, versions};
@@ -157,6 +158,32 @@ fn destination(remotes: &[RemoteRow], bucket: &BucketRow, name: &str) -> Applied
 }
 
 /// A rule that selects the same versions as before keeps its progress.
+/// A tenant never has more of a remote's streams than it leaves to others.
+fn require_share(txn: &Txn<'_>, env: &Env, remote: &RemoteRow, account: &str) -> Applied {
+    let used = remote.stream_count;
+    if env.level < proto::level::SHARED_QUEUES || account == types::names::ROOT_ACCOUNT || used >= STREAMS_MAX {
+        return Ok(());
+    }
+    // Even with all streams it would be within its share.
+    if shares::has_room(used, used, STREAMS_MAX) {
+        return Ok(());
+    }
+    let mut own = 0;
+    for (key, _) in
+        txn.scan_prefix(&keys::remotes::of_remote(keys::table::STREAM_OF_REMOTE, remote.id()), usize::MAX)?
+    {
+        let bucket = crate::apply::bucket_lookup::by_number(txn, BucketId(keys::last_u64(&key).unwrap_or(0)))?;
+        own += u64::from(bucket.is_some_and(|bucket| bucket.owner == account));
+    }
+    if shares::has_room(own, used, STREAMS_MAX) {
+        return Ok(());
+    }
+    refuse(
+        Refusal::BucketState,
+        format!("This account's share of the remote is used up by its {own} replicating buckets."),
+    )
+}
+
 fn set_rules(
     txn: &mut Txn<'_>,
     env: &Env,
@@ -168,6 +195,7 @@ fn set_rules(
         Some(stream) => stream,
         None => {
             let mut row = registry::row(txn, remote)?;
+            require_share(txn, env, &row, &bucket.owner)?;
             row.stream_count = txn.counters.raised(StoredCounter::Streams, row.stream_count, 1);
             if row.stream_count > STREAMS_MAX {
                 return refuse(Refusal::BucketState, format!("At most {STREAMS_MAX} buckets replicate to one remote."));

@@ -18,6 +18,7 @@ use types::names::BucketName;
 use types::volume::{SIZE_MAX, account_of, in_account};
 
 use super::{blobs, datasets, mirror_snapshots, properties};
+use crate::apply::account_quotas::Payer;
 use crate::apply::context::{Applied, Env, Stop, refuse};
 use crate::apply::txn::Txn;
 use crate::apply::{account_quotas, buckets, snapshots, trash, trashed_volumes, trees, volume_rows, volumes};
@@ -229,7 +230,8 @@ pub(super) fn set_size(txn: &mut Txn<'_>, volume: &mut VolumeRow, size: u64) -> 
     if !(1..=SIZE_MAX).contains(&size) {
         return refuse(Refusal::Malformed, format!("a volume has 1 to {SIZE_MAX} bytes"));
     }
-    account_quotas::change_other(txn, account_of(&volume.name), std::mem::replace(&mut volume.size, size), size)?;
+    account_quotas::change_other(txn, Payer::of_volume(volume), volume.size, size)?;
+    volume.size = size;
     Ok(())
 }
 

@@ -19,6 +19,7 @@ use tree::{mirror, row_diff, s3_rows};
 use types::ids::{BlobId, BucketId};
 
 use super::{accounts, blobs, datasets};
+use crate::apply::account_quotas::Payer;
 use crate::apply::bucket_rows::{BucketRows, StoredVersion};
 use crate::apply::context::{Applied, Env, refuse};
 use crate::apply::tree_rows::TreeRows;
@@ -205,7 +206,7 @@ fn write_all(txn: &mut Txn<'_>, env: &Env, dataset: &DatasetRow, changes: Vec<(V
     })?;
     let file_bytes_now = trees::share(txn, dataset.bucket())?.files;
     if file_bytes_now != file_bytes {
-        account_quotas::change_other(txn, &bucket.owner, file_bytes, file_bytes_now)?;
+        account_quotas::change_other(txn, Payer::of_bucket(&bucket), file_bytes, file_bytes_now)?;
     }
     Ok(())
 }
@@ -216,7 +217,7 @@ fn write(rows: &mut BucketRows<'_, '_>, key: &[u8], change: LocalChange) -> Appl
     match change {
         LocalChange::Version(new) => {
             if let Some(old) = versions::at(rows.txn, place.clone())? {
-                if stays_in(bucket, &old, new.as_deref()) {
+                if stays_in(bucket, rows.env, &old, new.as_deref()) {
                     rows.discard_moved(&old)?
                 } else {
                     _ = rows.discard(&old)?
@@ -244,6 +245,9 @@ fn write(rows: &mut BucketRows<'_, '_>, key: &[u8], change: LocalChange) -> Appl
 
 /// Whether the bytes of a replaced row are still the bucket's, so that snapshots are not charged for them. A current version is
 /// taken to become an old one, whose row comes later.
-fn stays_in(bucket: &BucketRow, old: &StoredVersion, new: Option<&ObjectRow>) -> bool {
-    old.is_current() && bucket.versioning() == Versioning::Enabled || new.is_some_and(|new| new.body == old.row.body)
+fn stays_in(bucket: &BucketRow, env: &Env, old: &StoredVersion, new: Option<&ObjectRow>) -> bool {
+    let is_kept = |new: &ObjectRow| {
+        new.body == old.row.body || env.level >= proto::level::STANDINGS && s3_rows::has_bytes_of(new, &old.row)
+    };
+    old.is_current() && bucket.versioning() == Versioning::Enabled || new.is_some_and(is_kept)
 }

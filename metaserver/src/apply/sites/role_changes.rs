@@ -127,7 +127,11 @@ fn go_back(
         // volume needs compaction.
         let mut volume = VolumeRow { from_order: volume.next_order, is_untidy: true, ..volume };
         copies::set_size(txn, &mut volume, snapshot.size)?;
-        return snapshots::return_to(txn, env, &mut volume, &snapshot).map(|()| true);
+        snapshots::return_to(txn, env, &mut volume, &snapshot)?;
+        if dataset.transfer.is_some() && env.level >= proto::level::UNDONE_VOLUMES_FREED {
+            snapshots::drop_chunks_after(txn, env, &volume, &snapshot)?;
+        }
+        return Ok(true);
     }
     let tick = local as u32;
     let read =

@@ -3,10 +3,13 @@
 //! It proposes one page after another and pauses between them, leaving most of the leader's time to clients. Progress
 //! is in the state, so the next leader continues from there. `apply` decides whether a page may be removed.
 
+use std::collections::BTreeSet;
+
 use proto::operations::Body;
 use proto::outcome::PageDone;
 use proto::rows::TrashRow;
 use proto::trash::PurgePage;
+use types::ids::BucketId;
 
 use super::periodic::{Periodic, RunsOn, yield_to_clients};
 use crate::server::context::Context;
@@ -27,14 +30,16 @@ impl Periodic for BucketPurge {
 
     async fn round(&mut self, context: &Context) -> Result<(), MetaServerError> {
         let clock = context.platform.clock();
-        while let Some(row) = first_due(context).await? {
+        let mut refused = BTreeSet::new();
+        while let Some(row) = first_due(context, refused.clone()).await? {
             let began = clock.now();
             let bucket = row.bucket.id();
             let outcome = context.propose_in(bucket, Body::PurgePage(PurgePage { bucket: bucket.0 })).await?;
             if outcome.refusal().is_some() {
-                // This replica's state was stale; the next round sees the current one.
+                // This replica's state may have been stale. The next round tries again, and the other buckets do not wait for it.
                 tracing::debug!(bucket = bucket.0, text = %outcome.text(), "a page was not purged");
-                return Ok(());
+                refused.insert(bucket);
+                continue;
             }
             if !outcome.read::<PageDone>().has_more {
                 self.purged += 1;
@@ -48,9 +53,9 @@ impl Periodic for BucketPurge {
 }
 
 /// The first bucket that is marked for purging or whose retention has ended.
-async fn first_due(context: &Context) -> Result<Option<TrashRow>, MetaServerError> {
+async fn first_due(context: &Context, refused: BTreeSet<BucketId>) -> Result<Option<TrashRow>, MetaServerError> {
     let clock_ms = context.cluster_clock_ms().await?;
     let now_ms = context.cautious_unix_ms().await?;
-    let is_due = move |row: &TrashRow| Ok(row.is_due(now_ms, clock_ms));
-    Ok(context.read_tables(move |txn| txn.find(&[proto::keys::table::TRASH], 1, is_due)).await?.pop())
+    let is_due = move |row: &TrashRow| Ok(row.is_due(now_ms, clock_ms) && !refused.contains(&row.bucket.id()));
+    Ok(context.read_tables(move |txn| txn.find(&[proto::keys::table::TRASH], 1, &is_due)).await?.pop())
 }

@@ -71,7 +71,7 @@ impl LifecycleScan {
         let step = context.read_tables(move |txn| ScanStep::read(txn, bucket, time)).await?;
         let Some(ScanStep { row, rules, mut scan, page }) = step else { return Ok(false) };
         let files = first_file_position(bucket);
-        if !page.transitions.is_empty() && self.transitions.is_full() {
+        if !page.transitions.is_empty() && self.transitions.is_full_for(&row.owner) {
             return Ok(false);
         }
         let mut file_blobs = Vec::new();
@@ -95,7 +95,7 @@ impl LifecycleScan {
         let command =
             RunLifecycle { bucket: bucket.0, generation: row.generation, day_ms, rows: page.rows, scan, file_blobs };
         self.actions += context.propose_in(bucket, Body::RunLifecycle(command)).await?.read::<Counted>().count;
-        self.transitions.extend(page.transitions);
+        self.transitions.extend(&row.owner, page.transitions);
         yield_to_clients(context, began).await;
         Ok(has_more)
     }

@@ -1,4 +1,5 @@
-//! Adds to the ledger what each bucket and volume holds. The bytes are those that a tenant's quota counts.
+//! Adds to the ledger what each bucket and volume holds. The bytes are those that a tenant's quota counts, at the site that
+//! is their primary.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -102,7 +103,7 @@ fn sample(txn: &Txn<'_>, classes: &BTreeMap<BucketId, ClassBytes>) -> Result<Vec
             line.amounts = line.amounts.plus(Amounts { byte_minutes: bytes, ..Amounts::default() });
         }
     };
-    for entry in account_storage::of_buckets(txn)? {
+    for entry in account_storage::of_buckets(txn)?.into_iter().filter(|entry| entry.standing().is_billed()) {
         let bucket = &entry.bucket;
         let mut standard = entry.row.usage.bytes;
         for (class, counted) in (0..).zip(classes.get(&bucket.id()).copied().unwrap_or_default()).skip(1) {
@@ -115,8 +116,10 @@ fn sample(txn: &Txn<'_>, classes: &BTreeMap<BucketId, ClassBytes>) -> Result<Vec
         }
         note(&bucket.owner, ResourceKind::Bucket, &bucket.name, 0, standard);
     }
-    account_storage::for_each_charged_volume(txn, None, |row| {
-        note(account_of(&row.name), ResourceKind::Volume, split_account(&row.name).1, 0, row.charged_bytes());
+    account_storage::for_each_charged_volume(txn, None, |row, standing| {
+        if standing.is_billed() {
+            note(account_of(&row.name), ResourceKind::Volume, split_account(&row.name).1, 0, row.charged_bytes());
+        }
     })?;
     Ok(lines.into_values().collect())
 }

@@ -109,6 +109,7 @@ impl HealthReports {
             used_ms: now_ms.saturating_sub(now.saturating_since(*at).as_millis() as u64),
         };
         let health = HealthView {
+            lacking_targets: Vec::new(),
             checks: super::periodic_checks::all(context, &cluster, &disks)?,
             now_ms,
             servers: self.servers.values().map(|(_, server)| server.clone()).collect(),

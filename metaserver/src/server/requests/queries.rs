@@ -112,7 +112,11 @@ impl Queries {
     /// The health of the cluster, with that of its second site and its remotes.
     async fn health_of_all(&self, ask: &AskHealth) -> Result<ask::ClusterView, MetaServerError> {
         let mut view = health::answer(&self.health, &self.parts, ask).await?;
-        view.health.get_or_insert_default().site = self.sites.health().await?;
+        let site = self.sites.health().await?;
+        let has_taken_over = site.as_ref().is_some_and(|site| site.coverage.has_taken_over);
+        let lacking_targets = self.event_leases.lacking_targets(&self.parts.context, has_taken_over).await?;
+        view.health.get_or_insert_default().lacking_targets = lacking_targets;
+        view.health.get_or_insert_default().site = site;
         view.health.get_or_insert_default().remotes = remotes::health(&self.parts.context).await?;
         Ok(view)
     }

@@ -27,6 +27,7 @@ use super::{replication, tiering};
 use crate::apply::bucket_lookup;
 use crate::apply::remotes::{chain, registry};
 use crate::apply::sites::{accounts, datasets};
+use crate::apply::standings::{self, FoundIn};
 use crate::apply::trees::{self, inspect};
 use crate::apply::txn::{Row, Txn};
 use crate::server::backups::Backups;
@@ -193,9 +194,9 @@ fn page<R: Row>(txn: &Txn<'_>, prefix: &[u8], cursor: &[u8]) -> Result<(Vec<R>, 
     Ok((rows, found.get(PAGE_ROWS - 1).map(|(key, _)| keys::after(key))))
 }
 
-/// The buckets, and then the volumes. The clones of a drill and unfinished restores are left out.
+/// The buckets, and then the volumes. Those are left out whose standing says so.
 fn sources(txn: &Txn<'_>, cursor: &[u8]) -> Result<(Vec<BackupSource>, Option<Vec<u8>>)> {
-    let source = |kind: DatasetKind, local: u64, name: String, group: String, bytes: u64| {
+    let source = |kind: DatasetKind, local: u64, name: String, group: String, bytes: u64| -> Result<BackupSource> {
         let id = ChainId { kind: kind.into(), local };
         Ok(BackupSource { id, name, group, bytes, is_standby: chain::as_standby(txn, id)?.is_some() })
     };
@@ -205,13 +206,14 @@ fn sources(txn: &Txn<'_>, cursor: &[u8]) -> Result<(Vec<BackupSource>, Option<Ve
         let is_being_restored = |volume: &VolumeRow| {
             restores.iter().any(|restore| restore.id.kind() == DatasetKind::Volume && restore.id.local == volume.id)
         };
-        let volumes = volumes.into_iter().filter(|row| !row.is_drill_clone() && !is_being_restored(row));
-        return Ok((
-            volumes
-                .map(|row| source(DatasetKind::Volume, row.id, row.name, row.group, row.used))
-                .collect::<Result<_>>()?,
-            next,
-        ));
+        let mut sources = Vec::new();
+        for row in volumes {
+            let found_in = if is_being_restored(&row) { FoundIn::Filling } else { FoundIn::Named };
+            if standings::of_volume(txn, &row, found_in)?.is_backed_up() {
+                sources.push(source(DatasetKind::Volume, row.id, row.name, row.group, row.used)?);
+            }
+        }
+        return Ok((sources, next));
     }
     let (buckets, next) = page::<BucketRow>(txn, &[table::BUCKET], cursor)?;
     let of_bucket = |row: BucketRow| {
@@ -223,7 +225,12 @@ fn sources(txn: &Txn<'_>, cursor: &[u8]) -> Result<(Vec<BackupSource>, Option<Ve
         };
         source(kind, row.id, row.name, String::new(), bytes)
     };
-    let sources = buckets.into_iter().filter(|row| !row.is_of_drill).map(of_bucket).collect::<Result<_>>()?;
+    let mut sources = Vec::new();
+    for row in buckets {
+        if standings::of_bucket(txn, &row, FoundIn::Named)?.is_backed_up() {
+            sources.push(of_bucket(row)?);
+        }
+    }
     Ok((sources, next.or(Some(vec![table::VOLUME]))))
 }
 

@@ -4,6 +4,7 @@ use proto::ask::UsageView;
 use proto::bucket::{AccountQuota, Usage, UsageRow};
 use proto::keys::table;
 use proto::rows::BucketKind;
+use proto::rows::ClusterRow;
 
 use crate::apply::txn::{Row, Txn};
 use crate::apply::{account_storage, trees};
@@ -16,7 +17,9 @@ pub(super) async fn all(context: &Context) -> Result<UsageView, StoreFault> {
 }
 
 fn read(txn: &Txn<'_>, now_ms: u64) -> Result<UsageView, StoreFault> {
-    let account_storage = account_storage::count(txn)?.into_values().collect();
+    let feature_level = txn.get::<ClusterRow>(&proto::keys::cluster())?.unwrap_or_default().feature_level;
+    let account_storage =
+        account_storage::count(txn, account_storage::Counted::at_level(feature_level))?.into_values().collect();
     let mut view = UsageView { usage: account_storage::of_buckets(txn)?, account_storage, ..UsageView::default() };
     for entry in view.usage.iter_mut().filter(|entry| entry.bucket.kind() == BucketKind::Tree) {
         // A tree knows its totals until its purge begins.

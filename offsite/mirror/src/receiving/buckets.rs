@@ -171,6 +171,7 @@ impl PageReceiver<'_> {
         }
         let fetcher = self.fetcher;
         let sources = lacking.iter().map(|blob| blob.source).collect::<Vec<_>>();
+        fetcher.require_room(&sources).await?;
         let (arrived, queue) = mpsc::channel(READS_QUEUED);
         let reading = async move {
             let mut reads = pin!(

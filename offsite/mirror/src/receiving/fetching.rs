@@ -1,5 +1,7 @@
 //! Fetches the pages and bytes of one increment, many reads at once and within the bandwidth.
 
+use std::cell::Cell;
+
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use proto::site::content::Source;
@@ -24,6 +26,15 @@ pub(super) struct Fetcher<'a> {
     pub diff: DiffRequest,
     /// Objects whose bytes the primary cannot read are received without them.
     pub takes_without_bytes: bool,
+    pub allowance: &'a Allowance,
+}
+
+/// The bytes that a transfer has asked for, and how many it may.
+#[derive(Default)]
+pub(super) struct Allowance {
+    pub fetched_bytes: Cell<u64>,
+    /// For an account that is beyond its share: the most bytes, and the refusal of more.
+    pub limit: Option<(u64, SiteError)>,
 }
 
 /// A part of one of the wanted sources.
@@ -40,6 +51,12 @@ impl Fetcher<'_> {
         let answer = self.link.ask(question(DiffRequest { cursor, ..self.diff.clone() })).await?;
         self.throttle.admit(self.context.clock(), proto::encode(&answer).len() as u64).await;
         Ok(answer)
+    }
+
+    /// Fails if the disks cannot take all of these.
+    pub async fn require_room(&self, sources: &[Source]) -> Result<()> {
+        let len = sources.iter().fold(0, |len: u64, source| len.saturating_add(source.len));
+        if self.reserve.is_some() { super::free_capacity::require_room(self.context, len).await } else { Ok(()) }
     }
 
     /// Splits and joins the sources into reads, in order. This is lazy, so that a source of 5 TiB is not split in
@@ -87,6 +104,12 @@ impl Fetcher<'_> {
         let len = sources.iter().map(|source| source.len).sum();
         if let Some(reserve) = self.reserve {
             reserve.admit(self.context, len).await?;
+        }
+        self.allowance.fetched_bytes.update(|fetched| fetched + len);
+        if let Some((_, error)) =
+            self.allowance.limit.as_ref().filter(|(most, _)| self.allowance.fetched_bytes.get() > *most)
+        {
+            return Err(error.clone());
         }
         self.throttle.admit(self.context.clock(), len).await;
         let request = ReadRequest { dataset: self.diff.dataset, snapshot: self.diff.target, sources };

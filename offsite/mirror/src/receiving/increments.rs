@@ -7,7 +7,7 @@ use proto::site::change::{BeginIncrement, EndIncrement, ReceiveStep};
 use proto::site::link::{DiffRequest, PeerQuestion, PinRequest, SnapshotOffer};
 use proto::site::rows::{DatasetKind, DatasetRow, Goal, Increment, SnapshotName};
 
-use super::fetching::Fetcher;
+use super::fetching::{Allowance, Fetcher};
 use super::{Receiver, buckets, volumes};
 use crate::error::{Result, SiteError};
 use crate::link::Link;
@@ -21,6 +21,7 @@ pub(super) async fn receive(
     offer: &SnapshotOffer,
     goal: Goal,
     takes_without_bytes: bool,
+    allowance: &Allowance,
 ) -> Result<DatasetRow> {
     let mut row = dataset.view.row.clone();
     let volume = match row.kind() {
@@ -40,6 +41,7 @@ pub(super) async fn receive(
         goal,
         volume: volume.as_ref(),
         takes_without_bytes,
+        allowance,
     };
     match transfer.all_increments(&mut row).await {
         Ok(()) => volume.into_iter().for_each(|volume| receiver.attachments.keep(&receiver.context, row.id(), volume)),
@@ -63,6 +65,7 @@ struct RunningTransfer<'a> {
     volume: Option<&'a Volume>,
     /// See [`Fetcher::takes_without_bytes`].
     takes_without_bytes: bool,
+    allowance: &'a Allowance,
 }
 
 impl RunningTransfer<'_> {
@@ -151,6 +154,7 @@ impl RunningTransfer<'_> {
             link: self.link,
             diff,
             takes_without_bytes: self.takes_without_bytes,
+            allowance: self.allowance,
         };
         match self.volume {
             _ if increment.is_sent => {}

@@ -24,7 +24,8 @@ use proto::site::rows::{DatasetKind, DatasetRow, Goal};
 use types::checksum::crc64;
 use types::ids::DatasetId;
 
-use self::free_capacity::Reserve;
+use self::fetching::Allowance;
+use self::free_capacity::{FailedTransfer, Misfits, Reserve};
 use self::unreadable::{ReadFailures, Remedy};
 use self::volumes::Attachments;
 use crate::context::SiteContext;
@@ -42,6 +43,7 @@ pub(crate) struct Receiver {
     keys_hash: Cell<Option<u64>>,
     read_failures: ReadFailures,
     reserve: Reserve,
+    misfits: Misfits,
 }
 
 /// How a round has ended.
@@ -64,6 +66,7 @@ impl Receiver {
             keys_hash: Cell::default(),
             read_failures: ReadFailures::default(),
             reserve: Reserve::default(),
+            misfits: Misfits::default(),
         }
     }
 
@@ -75,9 +78,17 @@ impl Receiver {
         waits_for: &dyn Fn(DatasetId) -> bool,
     ) -> Result<Pulled> {
         let first = members[0].id();
-        let remedy = self.read_failures.remedy(first, self.context.clock().now());
+        let mut remedy = self.read_failures.remedy(first, self.context.clock().now());
+        // A transfer that has begun again keeps its goal.
+        if self.misfits.contains(first) {
+            remedy.wants_later |=
+                self.context.meta.find(first).await?.is_none_or(|own| own.view.row.transfer.is_none());
+        }
         let result = self.pull_with(link, members, waits_for, remedy).await;
         self.read_failures.note(first, self.context.clock().now(), &result);
+        if result.is_ok() {
+            self.misfits.forget(first);
+        }
         result
     }
 
@@ -141,24 +152,77 @@ impl Receiver {
             return Ok(Pulled { asked, age_ms: first.age_ms, has_committed: false, pause_ms });
         }
         let has_level = link.has_own_level(proto::level::PROVEN_MIRROR);
+        let total_bytes = answer.offers.iter().fold(0, |sum: u64, offer| sum.saturating_add(offer.total_bytes));
+        let mut spare_bytes = 0;
         // The last transfer of a switchover must end, because neither site takes writes until then.
-        if has_level && !first.is_final {
-            let beginning = datasets.iter().filter(|dataset| dataset.view.row.transfer.is_none());
-            try_join_all(beginning.map(|dataset| free_capacity::require_share(&self.context, dataset.view.row.id())))
-                .await?;
+        if self.misfits.contains(members[0].id()) && !first.is_final {
+            spare_bytes = meta.spare_bytes().await?;
+            self.misfits.require_chance(members[0].id(), clock.now(), total_bytes, spare_bytes)?;
         }
-        let transfers = datasets.into_iter().zip(&answer.offers).map(|(dataset, offer)| {
-            let SnapshotOffer { name, is_final, instant, total_bytes, .. } = *offer;
-            let goal = Goal { name, is_final, instant, asked_ms: asked_ms.unwrap_or(0), taken_ms, total_bytes };
-            let is_known_to_lack = !dataset.view.row.unreadable.is_empty();
-            let takes_without_bytes = has_level && !is_final && (remedy.takes_without_bytes || is_known_to_lack);
-            increments::receive(self, link, dataset, offer, goal, takes_without_bytes)
-        });
-        let rows = try_join_all(transfers).await?;
+        let mut allowances = Vec::new();
+        for (dataset, offer) in datasets.iter().zip(&answer.offers) {
+            let is_limited = has_level && !offer.is_final && dataset.view.row.transfer.is_none();
+            allowances.push(if is_limited { self.allowance(dataset, offer).await? } else { Allowance::default() });
+        }
+        let begun = datasets.iter().filter_map(|dataset| dataset.view.row.transfer.as_ref());
+        let fetched_before: u64 = begun.map(|transfer| transfer.copied_bytes).sum();
+        let transfers =
+            datasets.into_iter().zip(&answer.offers).zip(&allowances).map(async |((dataset, offer), allowance)| {
+                if let Some((0, error)) = &allowance.limit {
+                    return Err(error.clone());
+                }
+                let SnapshotOffer { name, is_final, instant, total_bytes, .. } = *offer;
+                let goal = Goal { name, is_final, instant, asked_ms: asked_ms.unwrap_or(0), taken_ms, total_bytes };
+                let is_known_to_lack = !dataset.view.row.unreadable.is_empty();
+                let takes_without_bytes = has_level && !is_final && (remedy.takes_without_bytes || is_known_to_lack);
+                increments::receive(self, link, dataset, offer, goal, takes_without_bytes, allowance).await
+            });
+        let rows = match try_join_all(transfers).await {
+            Err(error @ SiteError::NoRoom(_)) => {
+                let fetched_bytes = fetched_before + allowances.iter().map(|one| one.fetched_bytes.get()).sum::<u64>();
+                let failed = FailedTransfer { total_bytes, fetched_bytes, spare_bytes, error: error.clone() };
+                self.misfits.note(members[0].id(), clock.now(), failed);
+                self.give_room_back(members, fetched_bytes).await?;
+                return Err(error);
+            }
+            rows => rows?,
+        };
         let members = rows.iter().map(|row| AtStep { dataset: row.id, step: row.step, volume_epoch: 0 }).collect();
         meta.change(SiteChange::Commit(Commit { members })).await?;
         self.context.platform().cover("site commits a transfer");
         Ok(Pulled { asked, age_ms: first.age_ms, has_committed: true, pause_ms })
+    }
+
+    /// An account that is beyond its share may still shrink: it fetches no more bytes than its dataset loses.
+    async fn allowance(&self, dataset: &Dataset, offer: &SnapshotOffer) -> Result<Allowance> {
+        let limit = match free_capacity::require_share(&self.context, dataset.view.row.id()).await {
+            Err(error @ SiteError::NoRoom(_)) => Some((dataset.total_bytes.saturating_sub(offer.total_bytes), error)),
+            other => other.map(|()| None)?,
+        };
+        Ok(Allowance { limit, ..Allowance::default() })
+    }
+
+    /// Frees what a transfer has stored before it found no room, so that the other datasets go on.
+    async fn give_room_back(&self, members: &[PeerDataset], fetched_bytes: u64) -> Result<()> {
+        let meta = &self.context.meta;
+        let is_much = fetched_bytes >= free_capacity::WORTH_CHECKING;
+        if is_much {
+            self.context.objects.blobs().release_chunks();
+        }
+        for member in members {
+            let mut row = meta.dataset(member.id()).await?.view.row;
+            if row.transfer.is_none() {
+                continue;
+            }
+            self.undo(&mut row).await?;
+            // The rows of a first copy outlast an undo.
+            if is_much && row.newest == 0 && row.kind() != DatasetKind::Accounts && row.diverged.is_empty() {
+                meta.receive(&mut row, 0, ReceiveStep::Retire(Nothing {})).await?;
+                meta.change_all_pages(SiteChange::Forget(Named { dataset: row.id })).await?;
+            }
+            self.context.platform().cover("site gives up a transfer that does not fit");
+        }
+        Ok(())
     }
 
     /// Undoes the half-received diff of a dataset, and updates `row` with the result.

@@ -151,6 +151,7 @@ async fn write(fetcher: &Fetcher<'_>, volume: &Volume, ranges: &[ChangedRange]) 
     clears.buffer_unordered(CLEARS_AT_ONCE).try_collect::<()>().await?;
     let sources: Vec<Source> =
         written.iter().map(|range| Source { offset: range.start, len: range.len, ..Source::default() }).collect();
+    fetcher.require_room(&sources).await?;
     let copy = async |parts| {
         let arrived = fetcher.read(parts).await?.into_iter();
         Ok::<(), SiteError>(

@@ -179,7 +179,7 @@ impl Round<'_> {
                 .coverage
                 .as_ref()
                 .filter(|_| self.link.has_own_level(level::PROVEN_MIRROR))
-                .map(bounded),
+                .map(|coverage| bounded(coverage, self.link.has_own_level(level::SITE_SETTINGS))),
         };
         if self.shared.has(ACCOUNTS, "") && awaited != self.site.awaited {
             self.shared.context().meta.change(SiteChange::NoteAwaited(awaited)).await?;
@@ -392,12 +392,19 @@ impl Round<'_> {
 }
 
 /// Cuts what the peer has said to the size that a row may have.
-fn bounded(coverage: &Coverage) -> Coverage {
+fn bounded(coverage: &Coverage, stores_settings: bool) -> Coverage {
     let names = |all: &[String]| all.iter().take(AWAITED_NAMES_MAX).map(|name| format!("{name:.64}")).collect();
     Coverage {
         unmirrored: names(&coverage.unmirrored),
         backup_remotes: names(&coverage.backup_remotes),
         replicated: coverage.replicated.iter().copied().take(AWAITED_NAMES_MAX).collect(),
+        has_group_mappings: coverage.has_group_mappings && stores_settings,
+        classes: coverage
+            .classes
+            .iter()
+            .copied()
+            .take(if stores_settings { proto::class::NAMES.len() } else { 0 })
+            .collect(),
         ..*coverage
     }
 }

@@ -19,6 +19,8 @@ use crate::repository::files::Files;
 use crate::repository::locks::{LockKind, Locker};
 
 const LOCK_PAUSE: Duration = Duration::from_secs(2);
+/// It is above the age at which the lock of a dead program is removed.
+const PRUNE_PATIENCE: Duration = Duration::from_secs(35 * 60);
 const NOTE_LEN_MAX: usize = 1200;
 
 pub(super) struct Job<'a> {
@@ -155,6 +157,18 @@ impl Job<'_> {
     /// Waits for as long as restic has the repository.
     pub async fn lock(&self, kind: LockKind) -> Result<()> {
         self.wait_until(async || self.locker.try_take(kind).await).await
+    }
+
+    /// Jobs run in turn, so a prune that waited for a long reader would keep all backups from running.
+    pub async fn lock_for_prune(&self) -> Result<()> {
+        let deadline = self.site.clock().now() + PRUNE_PATIENCE;
+        let obstacle = async || match self.locker.try_take(LockKind::Exclusive).await? {
+            Some(holder) if self.site.clock().now() >= deadline => {
+                Err(RemoteError::Invalid(format!("{holder} is using the repository; prune again when that has ended")))
+            }
+            holder => Ok(holder),
+        };
+        self.wait_until(obstacle).await
     }
 
     /// Waits until `obstacle` names no holder of a lock.

@@ -27,12 +27,11 @@ use crate::repository::writer::Writer;
 /// The walk number that is used for the trees that the metadata refers to.
 const OF_METADATA: u32 = u32::MAX - 1;
 
-/// Deletes the snapshot files of expired backups, and returns the rest. `known` is what the job has read of them before.
+/// The snapshot files of the backups that have expired.
 ///
 /// The backups of a dataset expire only if this cluster has made the last of them. It has never had the others.
-pub(super) async fn expire(job: &Job<'_>, known: Catalog) -> Result<Catalog> {
+pub(super) async fn expired(job: &Job<'_>, catalog: &Catalog) -> Result<BTreeSet<Id>> {
     job.reporter.set_activity("looking for expired backups");
-    let mut catalog = known.updated(&job.files, &job.key).await?;
     let rules = job.plan()?.keep;
     catalog.problems.iter().for_each(|problem| job.reporter.note_problem("", problem));
     let now = Moment { unix_ms: job.site.clock().unix_ms(), clock_ms: job.clock_ms().await? };
@@ -48,6 +47,13 @@ pub(super) async fn expire(job: &Job<'_>, known: Catalog) -> Result<Catalog> {
     for last in job.meta.all_chains().await?.into_iter().filter_map(|chain| chain.last) {
         expired.remove(&Id::from_bytes(&last.file).unwrap_or_default());
     }
+    Ok(expired)
+}
+
+/// Deletes them, and returns the rest. The caller has the exclusive lock. `known` is what the job has read before.
+pub(super) async fn expire(job: &Job<'_>, known: Catalog) -> Result<Catalog> {
+    let mut catalog = known.updated(&job.files, &job.key).await?;
+    let expired = expired(job, &catalog).await?;
     if !expired.is_empty() {
         job.require_owner().await?;
         job.meta.change(RemoteChange::NoteFindings(NoteFindings { damage: None, has_garbage: Some(true) })).await?;
@@ -94,6 +100,7 @@ pub(super) async fn prune(job: &Job<'_>, known: Catalog) -> Result<()> {
     going.extend(repository.study_index(Index::missing_packs).await);
     let unmarked = Vec::from_iter(going.iter().copied());
     rewrite_index(job, &repository, going).await?;
+    job.locker.require_held().await?;
     // Delete the unreadable index files. No backup needs a blob that only they list.
     job.files.delete(FileKind::Index, &Vec::from_iter(repository.problems.keys().copied())).await?;
     job.reporter.set_activity("deleting packs");
@@ -186,5 +193,6 @@ async fn rewrite_index(job: &Job<'_>, repository: &Repository, going: BTreeSet<I
             blob_count = 0;
         }
     }
+    job.locker.require_held().await?;
     job.files.delete(FileKind::Index, &outdated).await
 }

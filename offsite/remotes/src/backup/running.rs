@@ -128,7 +128,11 @@ async fn dispatch(context: &BackupContext, job: &Job<'_>) -> Result<()> {
     }
     job.require_owner().await?;
     keys::require_writable(&job.files, &job.key).await?;
-    job.lock(if job.row.kind() == JobKind::Prune { LockKind::Exclusive } else { LockKind::Shared }).await?;
+    if job.row.kind() == JobKind::Prune {
+        job.lock_for_prune().await?;
+    } else {
+        job.lock(LockKind::Shared).await?;
+    }
     saving::commit::write_committed(job).await?;
     match job.row.kind() {
         JobKind::Backup => Box::pin(back_up(context, job)).await,
@@ -150,18 +154,28 @@ async fn back_up(context: &BackupContext, job: &Job<'_>) -> Result<()> {
         checking::read_back(job, &repository).await?;
     }
     drop(repository);
-    let catalog = pruning::expire(job, catalog).await?;
+    let catalog = catalog.updated(&job.files, &job.key).await?;
+    let has_expired = !pruning::expired(job, &catalog).await?.is_empty();
     let view = context.remotes().await?;
     if rehearsing::follows_backup(job, &catalog, view.clock_ms).await? {
         Box::pin(rehearsing::rehearse(job, &catalog)).await?;
     }
     let record = view.remotes.iter().find(|remote| remote.id == job.remote.id).map(|remote| &remote.record);
     let is_due = record.is_some_and(|record| {
-        record.has_garbage && view.clock_ms >= record.pruned_clock_ms.max(record.planned_clock_ms) + PRUNE_PERIOD_MS
+        (record.has_garbage || has_expired)
+            && view.clock_ms >= record.pruned_clock_ms.max(record.planned_clock_ms) + PRUNE_PERIOD_MS
     });
-    // If restic is using the repository, skip the prune and leave it to a later backup.
-    if (is_due || job.reporter.has_wasted_packs.get()) && job.locker.try_take(LockKind::Exclusive).await?.is_none() {
-        Box::pin(pruning::prune(job, catalog)).await?;
+    let prunes = is_due || job.reporter.has_wasted_packs.get();
+    if !prunes && !has_expired {
+        return Ok(());
+    }
+    // A reader under a shared lock may be using any snapshot. What has expired then stays for a later backup to delete.
+    match job.locker.try_take(LockKind::Exclusive).await? {
+        Some(holder) => {
+            job.reporter.note("", &format!("old backups stay for now, because {holder} is using the repository"))
+        }
+        None if prunes => Box::pin(pruning::prune(job, catalog)).await?,
+        None => _ = pruning::expire(job, catalog).await?,
     }
     Ok(())
 }

@@ -13,13 +13,14 @@ use client::object::version_id;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use mirror::context::SiteContext;
 use platform::clock::Instant;
+use platform::fair_budget::{FairBudget, Holder};
 use proto::encryption::{ObjectEncryption, SseKind};
 use proto::lock::LockMode;
 use proto::remote::replication::{REPLICA_FIELD, REPLICA_HEADER, REPLICATION_HEADER, ReplicationRule, replica_mark};
 use s3_client::xml::read::{self, Limits};
 use s3_client::xml::write::Writer;
 use s3_client::{dates, metadata, uri};
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::Mutex;
 use types::names::ObjectKey;
 
 use crate::error::{RemoteError, Result};
@@ -49,7 +50,7 @@ pub(super) struct Destination {
     pub meta: RemoteMetadata,
     pub store: Rc<Remote>,
     pub times: RetryTimes,
-    memory: Semaphore,
+    memory: FairBudget,
     /// When the remote's bucket was last seen to have versioning.
     versioning_seen: Mutex<Option<Instant>>,
     /// The odd parts of keys that the store has been seen to keep.
@@ -92,7 +93,7 @@ impl Destination {
             meta,
             store,
             times,
-            memory: Semaphore::new(MEMORY_MIB as usize),
+            memory: FairBudget::new(MEMORY_MIB as usize),
             versioning_seen: Mutex::default(),
             kept_apart: Mutex::default(),
         }
@@ -265,8 +266,8 @@ impl Replica<'_> {
         headers: Vec<(String, String)>,
     ) -> Result<Received> {
         let len = range.end - range.start;
-        let share = len.div_ceil(MIB).clamp(REQUEST_MIB_MIN.into(), MEMORY_MIB.into()) as u32;
-        let _memory = self.destination.memory.acquire_many(share).await;
+        let share = len.div_ceil(MIB).clamp(REQUEST_MIB_MIN.into(), MEMORY_MIB.into()) as usize;
+        let _memory = self.destination.memory.take(Holder::of_account(&self.bucket.owner), share).await;
         let mut reader = self.destination.site.objects.open(object, range).without_filling_caches();
         let mut body = Vec::with_capacity(len as usize);
         while let Some(piece) =

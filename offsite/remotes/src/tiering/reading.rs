@@ -17,6 +17,7 @@ use futures_util::FutureExt;
 use futures_util::future::{Shared, join_all};
 use platform::Platform;
 use platform::clock::Instant;
+use platform::fair_budget::{FairBudget, Holder};
 use platform::injected::InjectedBug;
 use platform::reactor::remote::Remote as OnReactor;
 use platform::tasks::TaskHandle;
@@ -27,7 +28,6 @@ use proto::remote::questions;
 use proto::remote_place::PIECE_LEN;
 use proto::service::{Answer, Done, class, code};
 use rpc::call::Reply;
-use tokio::sync::Semaphore;
 use types::ids::RemoteId;
 
 use super::cache::{ColdCache, WantedBlock};
@@ -39,7 +39,8 @@ use crate::remote_metadata::RemoteMetadata;
 
 /// A new key of a remote is used after this long at most, or after a failure.
 const KEPT: Duration = Duration::from_secs(60);
-/// The most blocks that are on their way from remotes, and how long a read waits for its turn.
+/// The most blocks that are on their way from remotes, and how long a read waits for its turn. One remote gets three
+/// quarters of them, so that one which hangs stops no other.
 const FETCHED_BLOCKS_MAX: usize = 128;
 const TURN_PATIENCE: Duration = Duration::from_secs(20);
 
@@ -51,7 +52,7 @@ pub struct ColdReader {
     known: RefCell<BTreeMap<RemoteId, (Instant, Rc<Pieces>)>>,
     /// The blocks that are being fetched for the cache. All reads of a piece come to one reactor, and share these.
     fetches: RefCell<BTreeMap<BlockKey, Fetch>>,
-    turns: Semaphore,
+    turns: FairBudget,
 }
 
 /// One request to the remote, and the plain bytes that it yields. It goes on if its readers leave.
@@ -78,7 +79,7 @@ impl ColdReader {
             cache,
             known: RefCell::default(),
             fetches: RefCell::default(),
-            turns: Semaphore::new(FETCHED_BLOCKS_MAX),
+            turns: FairBudget::with_factor(FETCHED_BLOCKS_MAX, 3),
         }
     }
 
@@ -209,7 +210,10 @@ impl PieceReader {
     }
 
     async fn fetch(&self, range: Range<u64>) -> Result<FetchedRange> {
-        let turn = self.reader.turns.acquire_many((range.end - range.start).div_ceil(BLOCK_LEN) as u32);
+        let turn = self
+            .reader
+            .turns
+            .take(Holder::Tenant(self.piece.place.remote().0), (range.end - range.start).div_ceil(BLOCK_LEN) as usize);
         let busy = |_| RemoteError::Unavailable("too many reads wait for remotes".into());
         let _turn = self.platform().clock().timeout(TURN_PATIENCE, turn).await.map_err(busy)?;
         self.pieces.fetch(self.piece, range).await

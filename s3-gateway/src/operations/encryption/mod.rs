@@ -83,7 +83,7 @@ pub async fn share_key(call: &Call, bucket: &BucketInfo, source: &ObjectInfo, me
     }
 }
 
-/// A rename or an append keeps the encryption of its object, so it may ask for no other. Policies rely on these headers.
+/// A rename or an append keeps the encryption of its object, so it may ask for no other.
 pub fn require_as_stored(call: &Call, meta: &ObjectMeta) -> S3Result<()> {
     let Some(asked) = request::method(&call.parts.headers)? else { return Ok(()) };
     let is_same = |stored: SseMethod| {

@@ -6,11 +6,11 @@ use crypto::data_key::WrappingKey;
 use crypto::hash::{base64_decode, constant_time_eq, md5};
 use crypto::secret::Secret;
 use http::HeaderMap;
-use proto::encryption::{SseKind, SseMethod};
+use proto::encryption::{SseKind, SseMethod, key_name};
 
 use super::key_id;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
-use crate::protocol::headers::text;
+use crate::protocol::headers::{set, text};
 
 pub(super) const METHOD: &str = "x-amz-server-side-encryption";
 pub(super) const KEY_ID: &str = "x-amz-server-side-encryption-aws-kms-key-id";
@@ -70,6 +70,29 @@ impl CustomerHeaders {
 /// Whether the request says anything about the encryption of the object that it addresses.
 pub fn is_present(headers: &HeaderMap) -> bool {
     headers.keys().any(|name| name.as_str().starts_with(METHOD))
+}
+
+/// Makes the headers those of a write with this encryption. A request that names a key in its own way keeps that name.
+pub fn describe(headers: &mut HeaderMap, stored: Option<&SseMethod>) {
+    let is_same = |asked: SseMethod| {
+        stored.is_some_and(|stored| stored.kind == asked.kind && key_name(&stored.key_id) == key_name(&asked.key_id))
+    };
+    if !method(headers).ok().flatten().is_some_and(is_same) {
+        for name in Vec::from_iter(headers.keys().filter(|name| name.as_str().starts_with(METHOD)).cloned()) {
+            headers.remove(name);
+        }
+    }
+    let Some(stored) = stored else { return };
+    let values = match stored.kind() {
+        SseKind::S3 => vec![(METHOD, AES256)],
+        SseKind::Kms => vec![(METHOD, AWS_KMS), (KEY_ID, &stored.key_id), (CONTEXT, &stored.context)],
+        SseKind::Customer => vec![(OWN.algorithm, AES256)],
+    };
+    for (name, value) in values {
+        if !value.is_empty() && !headers.contains_key(name) {
+            set(headers, name, value);
+        }
+    }
 }
 
 /// Refuses a read that carries the headers of a write with SSE-S3 or SSE-KMS.

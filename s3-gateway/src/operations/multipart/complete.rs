@@ -21,6 +21,7 @@ use crate::operations::call::Call;
 use crate::operations::encryption;
 use crate::operations::object::copy::checksums;
 use crate::operations::object::put::refusal;
+use crate::operations::object::resulting::{self, ResultingObject, WriteKind};
 use crate::operations::object::write;
 use crate::protocol::checksum::{self, COMPOSITE, ChecksumKind, FULL_OBJECT, KINDS};
 use crate::protocol::conditions::bare_tag;
@@ -58,6 +59,9 @@ pub(crate) async fn finish(call: &Call, bucket: BucketInfo, named: Vec<CompleteP
         }
         Err(error) => return Err(error),
     };
+    let result = ResultingObject { key: key.as_str(), meta: &upload.meta, made_by: WriteKind::Completion };
+    let bucket =
+        if call.is_internal() { bucket } else { Box::pin(resulting::authorize(call, &bucket, result)).await? };
     encryption::check_upload(call, &bucket, &upload).await?;
     let chosen = choose(&named, &known)?;
     check_size(call, &chosen)?;

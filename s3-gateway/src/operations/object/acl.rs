@@ -96,6 +96,13 @@ pub async fn check_grantees(call: &Call, acl: &Acl, owner: &str) -> S3Result<()>
     Ok(())
 }
 
+pub fn refuse_blocked(bucket: &BucketInfo, acl: &Acl) -> S3Result<()> {
+    if acl.is_public() && controls::public_block(bucket).is_some_and(|block| block.block_public_acls) {
+        return Err(S3Error::new(Code::AccessDenied, "Public ACLs are blocked by the BlockPublicAcls setting."));
+    }
+    Ok(())
+}
+
 async fn replacement(call: &Call, bucket: &BucketInfo, owner: &str, document: &[u8]) -> S3Result<Option<Vec<u8>>> {
     let acl = match (acl_request::from_headers(&call.parts.headers, owner, &bucket.owner)?, document.is_empty()) {
         (Some(acl), true) => acl,
@@ -110,9 +117,7 @@ async fn replacement(call: &Call, bucket: &BucketInfo, owner: &str, document: &[
 
 /// The bytes of an ACL that the bucket accepts; none if it stores no ACLs.
 async fn storable(call: &Call, bucket: &BucketInfo, acl: &Acl, owner: &str) -> S3Result<Option<Vec<u8>>> {
-    if acl.is_public() && controls::public_block(bucket).is_some_and(|block| block.block_public_acls) {
-        return Err(S3Error::new(Code::AccessDenied, "Public ACLs are blocked by the BlockPublicAcls setting."));
-    }
+    refuse_blocked(bucket, acl)?;
     if !controls::has_acls(bucket) {
         return if *acl == Acl::private(owner) { Ok(None) } else { Err(Code::AccessControlListNotSupported.into()) };
     }

@@ -10,7 +10,9 @@ use proto::rows::Versioning;
 use proto::{class, level};
 use types::checksum::combine;
 
+use super::resulting::{self, ResultingObject, WriteKind};
 use super::{put, write};
+use crate::authorization::required::RequiredPermissions;
 use crate::body::default_checksum::DefaultChecksum;
 use crate::body::payload::decoded_len;
 use crate::body::receive::{self, Received};
@@ -28,13 +30,15 @@ const SIZE_HEADER: &str = "x-amz-object-size";
 pub async fn object(call: &mut Call) -> S3Result<Reply> {
     let offset = headers::parsed(&call.parts.headers, WRITE_OFFSET, |text| text.parse().ok())?.unwrap_or(0);
     let len = decoded_len(&call.parts.headers, &call.caller.payload)?.ok_or(Code::MissingContentLength)?;
-    let bucket = call.fresh_bucket().await?;
+    let mut before_lookup = RequiredPermissions::clone(&call.need);
+    before_lookup.defer_description();
+    let bucket = call.fresh_bucket_for(before_lookup.into()).await?;
     call.gateway.objects.needs_level(level::OBJECT_EDITS, "appends to objects").await?;
     check_bucket(&bucket)?;
     let written = match at_offset(call, &bucket, offset).await? {
         None => put::store(call, WriteConditions { absent: true, ..WriteConditions::default() }).await,
         Some(_) if len == 0 => Err(S3Error::new(Code::InvalidRequest, "The body of an append cannot be empty.")),
-        Some(object) => extend(call, &bucket, object, len).await,
+        Some(AppendTarget { bucket, object }) => extend(call, &bucket, object, len).await,
     };
     match written {
         // Another writer has won. The answer is what this request would get now.
@@ -54,19 +58,28 @@ fn check_bucket(bucket: &BucketInfo) -> S3Result<()> {
     write::refuse_while_following(bucket)
 }
 
-/// The object, if it meets the request's conditions and ends at `offset`. A missing one ends at 0.
-async fn at_offset(call: &Call, bucket: &BucketInfo, offset: u64) -> S3Result<Option<ObjectInfo>> {
+struct AppendTarget {
+    /// It is authorized for the longer object.
+    bucket: BucketInfo,
+    object: ObjectInfo,
+}
+
+/// The object, if the sender may write it, and it meets the request's conditions and ends at `offset`. A missing one ends at 0.
+async fn at_offset(call: &Call, bucket: &BucketInfo, offset: u64) -> S3Result<Option<AppendTarget>> {
     let conditions = call.write_conditions()?;
     let Some(object) = call.gateway.objects.head_to_edit(bucket, &call.key()?).await? else {
+        call.bucket().await?;
         return if offset == 0 && conditions.etag.is_none() { Ok(None) } else { Err(Code::NoSuchKey.into()) };
     };
+    let longer = ResultingObject { key: &object.key, meta: &object.meta, made_by: WriteKind::Edit };
+    let bucket = resulting::authorize(call, bucket, longer).await?;
     if headers::read_conditions(&call.parts.headers)?.check(&object.meta.etag, object.modified_ms) != Verdict::Go
         || conditions.size.is_some_and(|size| size != object.size)
         || conditions.modified_s.is_some_and(|second| second != object.modified_ms / 1000)
     {
         return Err(Code::PreconditionFailed.into());
     }
-    if object.size == offset { Ok(Some(object)) } else { Err(Code::InvalidWriteOffset.into()) }
+    if object.size == offset { Ok(Some(AppendTarget { bucket, object })) } else { Err(Code::InvalidWriteOffset.into()) }
 }
 
 async fn extend(call: &mut Call, bucket: &BucketInfo, mut object: ObjectInfo, len: u64) -> S3Result<Reply> {

@@ -19,9 +19,9 @@ use types::names::{BucketName, ObjectKey};
 
 use super::get::part_number;
 use super::put::refusal;
+use super::resulting::{self, ResultingObject, WriteKind};
 use super::{versioning, write};
 use crate::access_log::record::LoggedObject;
-use crate::authorization::required::RequiredPermissions;
 use crate::authorization::{permissions, snapshot_path};
 use crate::body::default_checksum::DefaultChecksum;
 use crate::body::hashing::{HashPipeline, Hashes};
@@ -48,9 +48,11 @@ pub async fn object(call: &mut Call) -> S3Result<Reply> {
     for may_share in [true, false] {
         let source = source(call).await?;
         check_source(call, &bucket, &source)?;
-        check_copied_tags(call, &bucket, &source).await?;
+        require_readable_tags(call, &source).await?;
         let info = &source.object;
         let mut meta = copied_meta(call, &bucket, &source.object).await?;
+        let copy = ResultingObject { key: key.as_str(), meta: &meta, made_by: WriteKind::Copy };
+        let bucket = Box::pin(resulting::authorize(call, &bucket, copy)).await?;
         let stored_kind = info.meta.checksums.keys().find_map(|kind| ChecksumKind::by_name(kind));
         // The ETag and checksum of a copy cover it whole, unlike those of an object in parts or with appends.
         let keeps_digests = info.parts.is_empty() && info.blob_count <= 1 && wanted_kind.or(stored_kind) == stored_kind;
@@ -122,20 +124,15 @@ fn check_source(call: &Call, bucket: &BucketInfo, source: &CopySource) -> S3Resu
     Ok(())
 }
 
-/// Checks the rights for tags that are copied with the object: to read them at the source, and to write them at the
-/// destination.
-async fn check_copied_tags(call: &Call, bucket: &BucketInfo, source: &CopySource) -> S3Result<()> {
+/// Tags that are copied with the object need the right to read them.
+async fn require_readable_tags(call: &Call, source: &CopySource) -> S3Result<()> {
     let ObjectInfo { key, version, meta, .. } = &source.object;
     if meta.tags.is_empty() || replaces_tags(call)? {
         return Ok(());
     }
     let version = source.is_version.then_some(version.as_str());
     let reading = permissions::on_key(Operation::GetObjectTagging, Some(key), version, &call.parts.headers);
-    call.authorize_current(source.bucket.clone(), reading.into()).await?;
-    let mut writing = RequiredPermissions::clone(&call.need);
-    writing.rights.push(permissions::TAG_NEW);
-    writing.state_tags(&meta.tags);
-    call.authorize_current(bucket.clone(), writing.into()).await.map(drop)
+    call.authorize_current(source.bucket.clone(), reading.into()).await.map(drop)
 }
 
 /// Metadata and tags come from the source unless a directive says otherwise; all else comes from the request.
@@ -309,6 +306,7 @@ async fn stream(
     mut default: DefaultChecksum,
 ) -> S3Result<Received> {
     let mut left = range.end - range.start;
+    let _memory = call.gateway.reserve_for_copy(call.meter.holder(), left).await?;
     let mut reader = call.gateway.objects.open(info, range);
     let mut pipeline = HashPipeline::new(&call.gateway.platform, &call.gateway.md5_queue, Hashes::for_etag(kind), kind);
     while left > 0 {

@@ -16,5 +16,6 @@ pub mod restore;
 pub mod rewrap;
 pub mod tagging;
 
+pub mod resulting;
 pub mod versioning;
 pub mod write;

@@ -10,9 +10,9 @@ use proto::rows::{BucketKind, RenameToken};
 use s3_client::{dates, uri};
 use types::names::ObjectKey;
 
+use super::resulting::{self, ResultingObject, WriteKind};
 use super::write;
 use crate::authorization::permissions;
-use crate::authorization::required::RequiredPermissions;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::operations::call::Call;
 use crate::operations::encryption::{self, envelope};
@@ -91,7 +91,7 @@ impl RenameRequest {
             return Err(Code::PreconditionFailed.into());
         }
         let conditions = self.check_destination(destination.as_ref())?;
-        check_carried_rights(call, bucket, &source).await?;
+        let bucket = &authorize_move(call, bucket, &source, self.to.as_str()).await?;
         let terms =
             Renaming { conditions, encryption: rewrapped(call, bucket, &mut source).await?, token: self.token.clone() };
         match objects.rename(bucket, &source, &self.to, terms).await {
@@ -160,25 +160,25 @@ fn token(call: &Call, text: &str, from: &ObjectKey) -> S3Result<RenameToken> {
     Ok(RenameToken { token: digest(text), parameters: digest(&parameters) })
 }
 
-/// Tags and grants stay with the object, so the sender needs the rights to set them under the new key.
-pub(crate) async fn check_carried_rights(call: &Call, bucket: &BucketInfo, source: &ObjectInfo) -> S3Result<()> {
-    let mut writing = RequiredPermissions::clone(&call.need);
+/// The object keeps its tags, so the sender must be allowed to read them, as for a copy.
+pub(crate) async fn authorize_move(
+    call: &Call,
+    bucket: &BucketInfo,
+    source: &ObjectInfo,
+    to: &str,
+) -> S3Result<BucketInfo> {
     if !source.meta.tags.is_empty() {
         let reading = permissions::on_key(Operation::GetObjectTagging, Some(&source.key), None, &call.parts.headers);
         call.authorize_current(bucket.clone(), reading.into()).await?;
-        writing.rights.push(permissions::TAG_NEW);
-        writing.state_tags(&source.meta.tags);
     }
-    writing.rights.extend((!source.meta.acl.is_empty()).then_some(permissions::GRANT_NEW));
-    if writing.rights.len() > call.need.rights.len() {
-        call.authorize_current(bucket.clone(), writing.into()).await?;
-    }
-    Ok(())
+    resulting::authorize(call, bucket, ResultingObject { key: to, meta: &source.meta, made_by: WriteKind::Edit }).await
 }
 
 /// A wrapped data key opens only under the object's key, so it is wrapped again.
 async fn rewrapped(call: &Call, bucket: &BucketInfo, source: &mut ObjectInfo) -> S3Result<Bytes> {
     encryption::require_as_stored(call, &source.meta)?;
+    // It refuses SSE-C where the bucket blocks that.
+    encryption::method(call, bucket)?;
     encryption::unlock(call, bucket, source, &encryption::request::OWN).await?;
     match (envelope::stored(&source.meta)?, &source.data_key) {
         (Some(stored), Some(key)) => envelope::Envelope::of_target(call, bucket).wrap(stored.method, key).await,

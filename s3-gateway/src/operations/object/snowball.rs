@@ -14,7 +14,8 @@ use types::names::ObjectKey;
 use super::write;
 use crate::authorization::permissions;
 use crate::body::archive::{ArchiveBuffer, Member};
-use crate::body::receive::{self, Expected, Receiver};
+use crate::body::payload::decoded_len;
+use crate::body::receive::{self, BODY_IN_MAX, Expected, Receiver};
 use crate::errors::{Code, S3Error, S3Result, header_not_implemented, invalid_argument};
 use crate::gateway::Gateway;
 use crate::operations::call::Call;
@@ -30,6 +31,8 @@ const IGNORE_ERRORS: &str = "x-amz-meta-minio-snowball-ignore-errors";
 /// The beginning of the PAX records that hold a file's headers.
 const HEADER_RECORD: &str = "minio.metadata.";
 const FILES_AT_ONCE: usize = 32;
+/// The writers of several files hold their bytes at most twice.
+const BATCH_LEN_MAX: usize = BODY_IN_MAX as usize / 2;
 const PIECE_LEN: usize = 128 << 10;
 
 /// Replication sends an object's metadata as it is stored, and means nothing by it.
@@ -43,11 +46,25 @@ pub async fn unpack(call: &mut Call) -> S3Result<Reply> {
     call.fresh_bucket().await?;
     check_request(call)?;
     let expected = receive::expected(&call.parts.headers)?;
+    let len = decoded_len(&call.parts.headers, &call.caller.payload)?.ok_or(Code::MissingContentLength)?;
+    let holder = call.meter.holder();
     let mut payload = call.payload()?;
-    let Gateway { platform, md5_queue, .. } = &*call.gateway;
-    let mut buffer = ArchiveBuffer::new(call.gateway.body_memory(), call.meter.holder());
-    let etag = receive::into_memory(platform, md5_queue, &mut payload, &expected, |piece| buffer.push(piece)).await?;
-    let archive = platform.blocking_pool().run(move || buffer.finish()).await?;
+    // The archive counts its own memory.
+    call.reservation = None;
+    let Gateway { platform, md5_queue, archive_turns, .. } = &*call.gateway;
+    let mut buffer = ArchiveBuffer::new(&call.gateway.body_memory(), holder, len)?;
+    let take = |piece: &[u8]| {
+        buffer.push(piece);
+        Ok(())
+    };
+    let etag = receive::into_memory(platform, md5_queue, &mut payload, &expected, take).await?;
+    let turn = archive_turns.take(holder, 1).await;
+    let unpacking = move || {
+        let _turn = turn;
+        buffer.finish()
+    };
+    let archive = platform.blocking_pool().run(unpacking).await?;
+    call.meter.with(|request| request.add_work((archive.len / PIECE_LEN) as u64));
     store_all(call, &archive.members).await?;
     Ok(Reply::ok().with("etag", &format!("\"{etag}\"")))
 }
@@ -80,7 +97,13 @@ async fn store_all(call: &Call, members: &[Member]) -> S3Result<()> {
     while files.peek().is_some() {
         // A batch ends before a key repeats, so that the last file of a name becomes the current version.
         let mut keys = BTreeSet::new();
-        let next = || files.next_if(|(key, _)| keys.insert(key.as_str().to_owned()));
+        let mut batch_len = 0;
+        let next = || {
+            files.next_if(|(key, member)| {
+                batch_len += member.content.len();
+                (keys.is_empty() || batch_len <= BATCH_LEN_MAX) && keys.insert(key.as_str().to_owned())
+            })
+        };
         let batch: Vec<_> = std::iter::from_fn(next).take(FILES_AT_ONCE).collect();
         let results = join_all(batch.iter().map(|(key, member)| store(call, key, member))).await;
         let mut failure = None;

@@ -42,12 +42,33 @@ pub async fn put(call: &mut Call, bucket: &BucketInfo) -> S3Result<Reply> {
         let why = "Unable to validate the destination: the operator has set up no target of this name (`bixi event-target add` or --notify).";
         return Err(invalid_argument("Destination", &rule.target, why));
     }
+    require_grants(call, bucket, &notifications).await?;
     let value = (!notifications.rules.is_empty()).then(|| proto::encode(&notifications).into());
     call.gateway
         .objects
         .configure(bucket, vec![SettingEntry { kind: SettingKind::Notification.into(), value }])
         .await?;
     Ok(Reply::ok())
+}
+
+/// A tenant needs the operator's grant for each target that its bucket does not name yet.
+async fn require_grants(call: &Call, bucket: &BucketInfo, notifications: &Notifications) -> S3Result<()> {
+    if call.caller.identity.is_root || !call.gateway.objects.has_level(proto::level::SHARED_QUEUES).await? {
+        return Ok(());
+    }
+    let grants = event_targets::grants(&call.gateway).await?;
+    let named = event_targets::named_by(bucket);
+    let is_allowed =
+        |target: &String| named.contains(target) || event_targets::is_granted(grants.get(target), &bucket.owner);
+    let Some(NotificationRule { target, .. }) = notifications.rules.iter().find(|rule| !is_allowed(&rule.target))
+    else {
+        return Ok(());
+    };
+    let why = format!(
+        "Unable to validate the destination: the operator has not granted it to this account (`bixi event-target grant {target} {}`).",
+        bucket.owner
+    );
+    Err(invalid_argument("Destination", target, why))
 }
 
 fn read(mut root: Element) -> S3Result<Notifications> {

@@ -2,13 +2,15 @@
 
 use proto::bucket::UsageRow;
 use proto::keys::{self, table};
+use proto::operator_setting::OperatorSettingKind;
 use proto::remote::replication::StreamRow;
 use proto::remote::rows::RemoteRow;
-use proto::rows::{BucketRow, ChunkRow, TrashRow};
+use proto::rows::{BucketRow, ChunkRow, ClusterRow, TrashRow};
 use proto::site::query::HistoryUse;
 use proto::site::rows::{
     ACCOUNTS, AWAITED_NAMES_MAX, Coverage, DatasetKind, DatasetRow, HISTORY_FACTOR, ReceivedBytesRow, Role, SiteRow,
 };
+use proto::standing::Standing;
 use proto::trash::TrashedVolumeRow;
 use proto::volume::{VolumeChunkRow, VolumeRow};
 use tree::rows::Result;
@@ -16,9 +18,10 @@ use types::ids::{ChunkId, DatasetId, VolumeId};
 use types::volume::account_of;
 
 use crate::apply::sites::datasets;
+use crate::apply::standings::{self, FoundIn};
 use crate::apply::trees;
 use crate::apply::txn::{Row, Txn};
-use crate::store::FrozenState;
+use crate::store::{FrozenState, StoreFault};
 
 /// The most names of unmirrored buckets and volumes that are listed.
 const NAMED_MAX: usize = 5;
@@ -27,10 +30,20 @@ pub(super) fn of_site(state: &dyn FrozenState) -> Result<Coverage> {
     let txn = &Txn::new(state);
     let site: SiteRow = txn.get(&keys::site())?.unwrap_or_default();
     let accounts: DatasetRow = txn.get(&keys::dataset(ACCOUNTS))?.unwrap_or_default();
+    let cluster: ClusterRow = txn.get(&keys::cluster())?.unwrap_or_default();
     let remotes = txn.table::<RemoteRow>(table::REMOTE)?.into_iter();
     let mut coverage = Coverage {
         backup_remotes: remotes.filter(|remote| remote.plan.is_some()).map(|remote| remote.name).collect(),
         has_taken_over: accounts.role() == Role::Primary && accounts.began_with.is_some(),
+        has_group_mappings: !txn
+            .scan_prefix(&keys::operator_setting(OperatorSettingKind::GroupMapping as u8, ""), 1)?
+            .is_empty(),
+        classes: cluster
+            .classes
+            .iter()
+            .map(|row| row.class)
+            .chain(cluster.remote_classes.iter().map(|row| row.class))
+            .collect(),
         ..Coverage::default()
     };
     for stream in txn.table::<StreamRow>(table::STREAM)?.iter().filter(|stream| !stream.rules.is_empty()) {
@@ -43,14 +56,18 @@ pub(super) fn of_site(state: &dyn FrozenState) -> Result<Coverage> {
     if accounts.role() == Role::Primary {
         return Ok(coverage);
     }
-    let buckets = txn.table::<BucketRow>(table::BUCKET)?.into_iter().filter(|row| !row.is_of_drill);
-    let volumes = txn.table::<VolumeRow>(table::VOLUME)?.into_iter().filter(|row| !row.is_drill_clone());
-    let buckets = buckets.map(|row| (keys::dataset_of_bucket(row.id()), row.name));
-    for (index_key, name) in buckets.chain(volumes.map(|row| (keys::dataset_of_volume(row.id()), row.name))) {
-        if !site.settings.excludes(&name) && txn.get_bytes(&index_key)?.is_none() {
+    let mut note = |standing: Standing, index_key: Vec<u8>, name: String| {
+        if standing.is_missed_by_peer() && !site.settings.excludes(&name) && txn.get_bytes(&index_key)?.is_none() {
             coverage.unmirrored_count += 1;
             coverage.unmirrored.extend((coverage.unmirrored.len() < NAMED_MAX).then_some(name));
         }
+        Ok::<_, StoreFault>(())
+    };
+    for row in txn.table::<BucketRow>(table::BUCKET)? {
+        note(standings::of_bucket(txn, &row, FoundIn::Named)?, keys::dataset_of_bucket(row.id()), row.name)?;
+    }
+    for row in txn.table::<VolumeRow>(table::VOLUME)? {
+        note(standings::of_volume(txn, &row, FoundIn::Named)?, keys::dataset_of_volume(row.id()), row.name)?;
     }
     Ok(coverage)
 }
@@ -103,10 +120,13 @@ fn received_bytes(txn: &Txn<'_>, account: &str) -> Result<u64> {
 fn history_of_volumes(txn: &Txn<'_>, account: &str) -> Result<u64> {
     let mut bytes = 0;
     for (_, value) in txn.scan_prefix(&keys::volume(&format!("{account}/")), usize::MAX)? {
-        bytes += bytes_of_chunks(txn, VolumeRow::from_bytes(&value)?.id(), VolumeChunkRow::is_dropped)?;
+        let volume = VolumeRow::from_bytes(&value)?;
+        if standings::of_volume(txn, &volume, FoundIn::Named)?.shares_quota() {
+            bytes += bytes_of_chunks(txn, volume.id(), VolumeChunkRow::is_dropped)?;
+        }
     }
     for TrashedVolumeRow { volume, .. } in txn.table(table::TRASHED_VOLUME)? {
-        if account_of(&volume.name) == account {
+        if account_of(&volume.name) == account && standings::of_volume(txn, &volume, FoundIn::Trash)?.shares_quota() {
             bytes += bytes_of_chunks(txn, volume.id(), |_| true)?;
         }
     }
