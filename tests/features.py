@@ -9,15 +9,18 @@ import http.server
 import json
 import threading
 
+import nfs
 from backups import Backup, lose_replicas, recovered
 from buckets import refused
 from cold import cool
 from harness import Access, wait_for
 from identities import Principal, new_account, policy, statement, unique
+from nfs4 import Session
 from pools import payload
+from providers import SignIns
 from raw import Raw
 from remotes import REMOTE, Store
-from sites import contents
+from sites import Site, contents
 from tenants import Caller
 from webhdfs import Hdfs
 
@@ -41,6 +44,13 @@ class Story:
         self.first_name, self.kind, self.has_snapshot = self.name, "flat", False
         # The operations that changed a setting.
         self.configured = []
+        # The two sites, in the stories of tests/moves.py.
+        self.sites = None
+
+    @property
+    def is_at_other_site(self) -> bool:
+        """The bucket has its settings, and the site lacks those that each site keeps for itself."""
+        return bool(self.features & {"switchover", "failover", "restore"})
 
     def move_to(self, server) -> None:
         self.server, self.root = server, self.tenant.at(server) if self.tenant else Principal(server.access)
@@ -242,7 +252,7 @@ class SecondSite(Feature):
 class Audit(Feature):
     def check(self, story):
         def actions(server, resource: str) -> list:
-            Principal(server.access).s3.create_bucket(Bucket="flush")  # Its answer follows the earlier records.
+            Principal(server.access).raw.send("DELETE", "/flush")  # Its answer follows the earlier records.
             lines = [line for path in sorted((server.folder / "audit").glob("*.jsonl")) for line in path.read_text().splitlines()]
             return [record["action"] for record in map(json.loads, lines) if record.get("resource") == resource]
 
@@ -307,11 +317,15 @@ class Quota(Feature):
 class Replication(Versions):
     def configure(self, story):
         super().configure(story)
+        self.add_rule(story)
+        story.configured.append("PutBucketReplication")
+
+    def add_rule(self, story) -> None:
         store = story.replicas = Store(story.elsewhere.access, story.home.folder, create={"ObjectLockEnabledForBucket": True})
         grant = ("--account", story.tenant.name) if story.tenant else ()
         story.bixi("remote", "add", "replicas", store.url, *store.with_secret, *grant)
         rule = {"Status": "Enabled", "Prefix": "", "Destination": {"Bucket": "arn:aws:s3:::replicas"}}
-        story.set("put_bucket_replication", ReplicationConfiguration={"Role": "", "Rules": [rule]})
+        story.call("put_bucket_replication", ReplicationConfiguration={"Role": "", "Rules": [rule]})
 
     def settle(self, story):
         self.wait_for_replica(story, SECRET)
@@ -320,6 +334,8 @@ class Replication(Versions):
         if story.features & {"clone", "drill", "migration"}:
             refused("ReplicationConfigurationNotFoundError", story.call, "get_bucket_replication")
             return
+        if story.is_at_other_site:
+            self.add_rule(story)
         story.call("put_object", Key="later", Body=NEW[SECRET], **story.put_parameters)
         self.wait_for_replica(story, "later")
 
@@ -374,12 +390,14 @@ class Compression(Feature):
 
 
 class Drill(Feature):
-    """The story ends in the clone that a drill makes at a new standby."""
+    """The story ends in the clone that a drill makes at a standby."""
 
     def move(self, story):
-        standby = story.start_site("standby")
-        token = story.bixi("site", "token", "--name", "primary").stdout.decode()
-        standby.bixi("site", "pair", token, "--name", "standby", "--every", "300ms")
+        standby = story.sites[1] if story.sites else story.start_site("standby")
+        if not story.sites:
+            token = story.bixi("site", "token", "--name", "primary").stdout.decode()
+            standby.bixi("site", "pair", token, "--name", "standby", "--every", "300ms")
+        story.primary, story.standby = story.server, standby
         standby.catch_up("accounts", story.name)
         standby.bixi("site", "drill", "start", story.name)
         story.move_to(standby.server)
@@ -414,8 +432,11 @@ class StoredTarget(Feature):
         webhook = story.cleanups.enter_context(http.server.ThreadingHTTPServer(("127.0.0.1", 0), Webhook))
         threading.Thread(target=webhook.serve_forever, args=(0.05,), daemon=True).start()
         story.cleanups.callback(webhook.shutdown)
+        story.webhook_url = f"http://127.0.0.1:{webhook.server_port}/"
         for server in (story.home, story.elsewhere):
-            server.command("event-target", "add", "hook", f"http://127.0.0.1:{webhook.server_port}/", check=True)
+            server.command("event-target", "add", "hook", story.webhook_url, check=True)
+        if story.tenant:
+            story.bixi("event-target", "grant", "hook", story.tenant.name)
         queue = {"QueueArn": "arn:aws:sqs:::hook", "Events": ["s3:ObjectCreated:*"]}
         story.set("put_bucket_notification_configuration", NotificationConfiguration={"QueueConfigurations": [queue]})
 
@@ -427,6 +448,9 @@ class StoredTarget(Feature):
             assert "QueueConfigurations" not in story.call("get_bucket_notification_configuration")
             return
         story.call("put_object", Key="announced")
+        if story.is_at_other_site:
+            Site(story.server, "it", "").finding("event_target_down", "does not have: hook")
+            story.bixi("event-target", "add", "hook", story.webhook_url)
         wait_for("it is announced", lambda: "announced" in story.announced)
 
 
@@ -445,6 +469,86 @@ class Hadoop(Feature):
         for state in story.states(OPEN) + story.states(SECRET):
             assert hdfs("OPEN", state["Key"]) == story.call("get_object", **state)["Body"].read()
             assert Hdfs(story.server, story.name).send("OPEN", state["Key"]).ok == (story.anonymous_status(state) == 200)
+
+
+class Suspension(Feature):
+    """Nobody reads any state while the tenant is suspended, wherever the bucket is by now."""
+
+    def check(self, story):
+        def tell_operator(command: str) -> None:
+            primary = story.primary if "drill" in story.features else story.server
+            primary.command("account", command, story.tenant.name, check=True)
+            if "drill" in story.features:
+                story.standby.catch_up("accounts")
+
+        if not story.tenant:
+            return
+        states = story.states(OPEN)
+        tell_operator("suspend")
+        # A standby's gateway learns of it from its own leader.
+        wait_for("it holds", lambda: story.root.raw.send("GET", "/").status == 403)
+        for state in states:
+            refused("AccessDenied", story.call, "get_object", **state)
+            assert story.anonymous_status(state) == 403
+        tell_operator("resume")
+        wait_for("it has ended", lambda: story.root.raw.send("GET", "/").status == 200)
+
+
+class SignIn(Feature):
+    """A person whose role may read only the open key. Each cluster has its own mappings of groups."""
+
+    def configure(self, story):
+        self.give_role(story)
+
+    def give_role(self, story) -> None:
+        trust = policy(statement("sts:AssumeRole", None, "Deny", Principal={"AWS": "*"}))
+        story.root.iam.create_role(RoleName="readers", AssumeRolePolicyDocument=trust)
+        reading = statement("s3:GetObject*", f"arn:aws:s3:::*/{OPEN}")
+        story.root.iam.put_role_policy(RoleName="readers", PolicyName="own", PolicyDocument=policy(reading))
+        self.map_group(story)
+
+    def map_group(self, story) -> None:
+        story.bixi("sign-in", "map", "oidc", "staff", "--role", "readers", "--account", story.root.name or "root")
+
+    def move(self, story):
+        # This comes after a migration, which leaves the role behind, and before a drill.
+        if "migration" in story.features:
+            self.give_role(story)
+
+    def check(self, story):
+        sign_ins = SignIns(story.server)
+        if story.is_at_other_site or "drill" in story.features:
+            assert not sign_ins.by_oidc(story.provider, groups=["staff"]).ok
+            self.map_group(story)
+        person = sign_ins.session(sign_ins.by_oidc(story.provider, groups=["staff"]))
+        assert person.s3.get_object(Bucket=story.name, Key=OPEN)["Body"].read() == NEW[OPEN]
+        refused("AccessDenied", person.s3.put_object, Bucket=story.name, Key=OPEN)
+
+
+class NfsLocks(Feature):
+    """A lock that is held while the tree is copied stays with the original."""
+
+    def prepare(self, story):
+        story.kind = "tree"
+
+    def opened(self, story, count: int) -> list:
+        flags = ("--from", "127.0.0.1", "--any-port", "--squash", "none")
+        export = Caller(story.server, story.root).bixi("export", "create", "--tree", story.name, *flags)
+        sessions = [Session(story.server) for _ in range(count)]
+        return [session.open(session.mount(export["name"]), OPEN) for session in sessions]
+
+    def settle(self, story):
+        # A tree that is in use does not go to the trash.
+        story.lock = None if "trash" in story.features else self.opened(story, 1)[0].lock()
+
+    def check(self, story):
+        if "migration" in story.features:
+            return
+        first, second = self.opened(story, 2)
+        if story.lock and not story.is_at_other_site and not story.features & {"clone", "drill", "recovery"}:
+            assert nfs.status(first.lock) == "DENIED"
+            story.lock.unlock()
+        assert first.lock().read() == NEW[OPEN] and nfs.status(second.lock) == "DENIED"
 
 
 class Renames(Feature):
@@ -482,7 +586,10 @@ FEATURES = {
     "quota": Quota(),
     "replication": Replication(),
     "cold": ColdData(),
+    "sign-in": SignIn(),
     "drill": Drill(),
+    "suspension": Suspension(),
+    "nfs-locks": NfsLocks(),
     "website": Website(),
     "target": StoredTarget(),
     # These come last, because their checks change the two keys.
@@ -492,7 +599,7 @@ FEATURES = {
 
 
 def tell(story: Story, names: tuple, *more: Feature) -> None:
-    story.features = set(names)
+    story.features |= set(names)
     features = [*more, *(FEATURES[name] for name in names)]
 
     def stage(name: str) -> None:

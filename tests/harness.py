@@ -55,7 +55,7 @@ def program(name: str = "bixi") -> str:
 # The released revisions, newest first.
 RELEASES = [revision[:7] for revision in pathlib.Path(__file__).with_name("previous-revision").read_text().split()]
 # For tests that need what these releases did or lacked. Other tests take each release in turn.
-LEVEL_12, LEVEL_23 = "9eb4c76", "6211fae"
+LEVEL_12, LEVEL_23, LEVEL_37 = "9eb4c76", "6211fae", "b36beed"
 SINCE_LEVEL_12 = RELEASES[: RELEASES.index(LEVEL_12) + 1]
 SINCE_LEVEL_23 = RELEASES[: RELEASES.index(LEVEL_23) + 1]
 

@@ -224,13 +224,39 @@ class OwnProviderHandler(http.server.BaseHTTPRequestHandler):
         pass
 
 
-class SignInServer(Machine):
+class SignIns:
+    """The requests of those who sign in at a server's console."""
+
+    def __init__(self, server):
+        self.console_url, self.s3_url = f"http://{server.admin}/", server.endpoint
+
+    def post(self, path: str, **body) -> requests.Response:
+        return fetch("POST", f"{self.console_url}console/sign-in/{path}", json=body)
+
+    def visit(self, provider, **person) -> dict:
+        """Starts a sign-in by OpenID Connect, which the provider approves. Returns the request that finishes it."""
+        started = self.post("oidc/start", redirect_uri=self.console_url)
+        assert started.ok, started.text
+        returned = query_of(provider.approve(started.json()["url"], **person))
+        return {"flow": started.json()["flow"], "code": returned["code"], "state": returned["state"]}
+
+    def by_oidc(self, provider, role: str | None = None, **person) -> requests.Response:
+        return self.post("oidc/finish", **self.visit(provider, **person), role=role)
+
+    def session(self, answer: requests.Response) -> Principal:
+        """The person whom a console's route has signed in."""
+        assert answer.ok, answer.text
+        key = answer.json()["credentials"]
+        return Principal(Access(self.s3_url, key["access_key"], key["secret_key"]), key["person"], key["session_token"])
+
+
+class SignInServer(Machine, SignIns):
     """A server with providers and an audit log, and the requests of those who sign in."""
 
     def __init__(self, folder: pathlib.Path, name: str = "a"):
         self.config = folder / name / "bixi.toml"
         super().__init__(folder, name, extra=("--config", str(self.config), "--audit-dir", str(folder / name / "audit")))
-        self.console_url = f"http://{self.admin}/"
+        SignIns.__init__(self, self)
         self.config.touch(0o600)
 
     def configure(self, trusted: Certificate | None = None, more: str = "", **providers: dict) -> None:
@@ -254,31 +280,12 @@ class SignInServer(Machine):
         self.run("sign-in", "map", provider, group, "--role", role, "--account", account.name)
         return role
 
-    def post(self, path: str, **body) -> requests.Response:
-        return fetch("POST", f"{self.console_url}console/sign-in/{path}", json=body)
-
     def by_ldap(self, user: str, password: str = PASSWORD, **more) -> requests.Response:
         return self.post("ldap", user=user, password=password, **more)
 
     def by_sts(self, user: str, password: str = PASSWORD, place: str = "data", **more) -> requests.Response:
         action = {"Action": "AssumeRoleWithLDAPIdentity", "Version": "2011-06-15"}
         return fetch("POST", self.endpoint, **{place: action | {"LDAPUsername": user, "LDAPPassword": password} | more})
-
-    def visit(self, provider, **person) -> dict:
-        """Starts a sign-in by OpenID Connect, which the provider approves. Returns the request that finishes it."""
-        started = self.post("oidc/start", redirect_uri=self.console_url)
-        assert started.ok, started.text
-        returned = query_of(provider.approve(started.json()["url"], **person))
-        return {"flow": started.json()["flow"], "code": returned["code"], "state": returned["state"]}
-
-    def by_oidc(self, provider, role: str | None = None, **person) -> requests.Response:
-        return self.post("oidc/finish", **self.visit(provider, **person), role=role)
-
-    def session(self, answer: requests.Response) -> Principal:
-        """The person whom a console's route has signed in."""
-        assert answer.ok, answer.text
-        key = answer.json()["credentials"]
-        return Principal(Access(self.endpoint, key["access_key"], key["secret_key"]), key["person"], key["session_token"])
 
     def at_home(self, home: pathlib.Path, *argv) -> dict:
         """The arguments of `subprocess` for a command of a person who has no key."""

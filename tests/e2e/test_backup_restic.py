@@ -338,3 +338,20 @@ def test_a_backup_whose_lock_was_removed_commits_nothing_that_restic_has_pruned(
     home.back_up()
     store.restic("check", "--read-data")
     assert contents(home.s3, home.restored(bucket)) == contents(home.s3, bucket)
+
+
+def test_no_backup_expires_while_restic_reads_under_a_shared_lock(home, store):
+    large = harness.noise("large", 8 * MIB)
+    bucket = home.new_bucket(key=large)
+    home.plan(store, "--keep", "1", "--only", bucket)
+    home.back_up()
+    (first,) = home.backups(bucket)
+    # It stops when the pipe is full, and keeps its lock.
+    with store.start_restic("dump", first["id"], "/") as reader:
+        harness.wait_for("it has its lock", lambda: store.sizes("locks/"), pause=0.2)
+        home.s3.put_object(Bucket=bucket, Key="key", Body=BODY)
+        assert "old backups stay" in json.dumps(home.back_up()["notes"])
+        assert len(home.backups(bucket)) == 2
+        assert large in reader.communicate(timeout=harness.PATIENCE)[0] and reader.returncode == 0
+    home.back_up()
+    assert len(home.backups(bucket)) == 1

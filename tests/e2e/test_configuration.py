@@ -31,6 +31,7 @@ SHOWN_ELSEWHERE = {
     "e2e/test_event_brokers.py": "s3.notify.hook.broker s3.notify.hook.user s3.notify.hook.password s3.notify.hook.ca_file",
     "e2e/test_sign_in_ldap.py": "sign_in.ldap",
     "e2e/test_sign_in_oidc.py": "sign_in.oidc",
+    "e2e/test_sign_in_names.py": "sign_in.same_names",
     "providers.py": "sign_in.ca_file",
     "e2e/test_audit.py": "audit.file_bytes audit.files_max audit.roles",
     "e2e/test_tenant_limits.py": "s3.tenant_compliance_max_days",
@@ -172,7 +173,7 @@ def test_requests_are_answered_as_the_file_says(server):
     assert session["Credentials"]["Expiration"].timestamp() < server.log.stat().st_mtime + 2000
     assert raw.send("PUT", f"/{Bucket(server.client()).name}/k", headers={"x-amz-acl": "public-read"}).status == 200
     assert Admin(server)("overview")["addresses"]["s3"] == "https://s3.store.test"
-    assert raw.send("PUT", "/made/large", body=bytes(600_000)).code == "SlowDown"
+    assert raw.send("PUT", "/made/large", body=bytes(600_000)).code == "EntityTooLarge"
 
 
 @shows("s3.website_domains")

@@ -1,21 +1,30 @@
-"""Every feature beside every other, and all that go together at once. The features and their story are in tests/features.py."""
+"""All features that go together at once, through every move. The features are in tests/features.py, and the moves in tests/moves.py.
+
+To narrow a failure down, name fewer: BIXI_TEST_FEATURES=quota,appends.
+"""
 
 import contextlib
 import itertools
+import json
+import os
 import subprocess
 
 import botocore.exceptions
 import pytest
 
+from backups import Clock
 from cases import long_except
 from features import FEATURES, Compression, RemoteBackup, SecondSite, Story, tell
 from harness import free_port
 from identities import serve
+from moves import MOVES, tell_at_two_sites
+from providers import OwnProvider
 from sites import start_site, two_sites
 from webhdfs import port_flags
 
 # A case with one of these features gets servers of its own, because most of them change or need a setting of the whole cluster.
 ISOLATED = {"tenants", "lifecycle", "quota", "replication", "cold", "drill", "website", "target", "renames", "appends", "hadoop"}
+ISOLATED |= {"sign-in", "suspension", "nfs-locks"}
 SHARED = [name for name in FEATURES if name not in ISOLATED]
 # The pairs that do not go together, and a word of the refusal.
 REFUSED = {
@@ -31,8 +40,10 @@ REFUSED = {
     ("replication", "appends"): "takes no appends",
     ("cold", "appends"): "takes no appends",
 }
-# Both of these features need a tree.
-REFUSED |= {("hadoop", other): word for (first, other), word in REFUSED.items() if first == "snapshots"}
+# Two more features need a tree.
+NOT_IN_TREES = {other: word for (first, other), word in REFUSED.items() if first == "snapshots"}
+REFUSED |= {("hadoop", other): word for other, word in NOT_IN_TREES.items()}
+REFUSED |= {(other, "nfs-locks"): word for other, word in NOT_IN_TREES.items()}
 
 
 def largest_groups(names: list) -> list:
@@ -71,23 +82,47 @@ def test_features_keep_their_promises_beside_each_other(home, elsewhere, names):
 @pytest.fixture
 def isolated_story(tmp_path):
     with contextlib.ExitStack() as stack:
+        provider = stack.enter_context(OwnProvider(tmp_path))
+        (config := tmp_path / "bixi.toml").touch(0o600)
+        config.write_text("[sign_in.oidc]\n" + "".join(f"{key} = {json.dumps(value)}\n" for key, value in provider.settings().items()))
 
         def start(name: str):
+            nfs_port = free_port()
             flags = ("--lifecycle-day-seconds", "1", "--website-addr", f"127.0.0.1:{free_port()}", *port_flags())
             flags += ("--cache-dir", str(tmp_path / name / "cache"), "--cache-size", "8M")
+            flags += ("--config", str(config), "--nfs-addr", f"127.0.0.1:{nfs_port}")
             site = start_site(tmp_path, name, "--audit-dir", str(tmp_path / name / "audit"), *flags)
+            site.server.nfs_port = nfs_port
             stack.callback(site.server.kill)
             return site
 
-        yield Story(start("home").server, start("elsewhere").server, start, stack)
+        story = Story(start("home").server, start("elsewhere").server, start, stack)
+        story.provider = provider
+        yield story
 
 
-ISOLATED_CASES = [names for names in cases(list(FEATURES)) if ISOLATED.intersection(names)]
+NAMED = [tuple(name for name in FEATURES if name in names.split(","))] if (names := os.environ.get("BIXI_TEST_FEATURES")) else []
+GROUPS = NAMED or largest_groups(list(FEATURES))
+# The same groups without the moves that they make by themselves.
+RESTING = list(dict.fromkeys(tuple(name for name in group if name not in {*MOVES, "migration", "recovery"}) for group in GROUPS))
+MOVED = [(*group, move) for group in RESTING for move in MOVES if not any((name, move) in REFUSED for name in group)]
 
 
-@pytest.mark.parametrize("names", long_except([("trash", "quota")], ISOLATED_CASES), ids="+".join)
+@pytest.mark.parametrize("names", long_except([("trash", "quota")], [("trash", "quota"), *GROUPS]), ids="+".join)
 def test_features_keep_their_promises_on_servers_of_their_own(isolated_story, names):
     tell(isolated_story, names)
+
+
+@pytest.fixture
+def clock(tmp_path, monkeypatch):
+    """It must come before the servers among the parameters of a test."""
+    return Clock(tmp_path, monkeypatch)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("names", MOVED, ids="+".join)
+def test_every_move_at_two_sites_ends_with_the_same_answers(clock, isolated_story, names):
+    tell_at_two_sites(isolated_story, names[:-1], names[-1], clock)
 
 
 @pytest.mark.long
