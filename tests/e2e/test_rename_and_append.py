@@ -695,6 +695,7 @@ def test_an_append_is_announced_as_a_put_and_a_rename_as_a_copy_and_a_removal(ro
         records = [record for line in lines for record in json.loads(line).get("Records", [])]
         return [record["s3"]["object"] | record for record in records if record["s3"]["bucket"]["name"] == bucket.name]
 
+    root.bixi("event-target", "grant", "log", "*")
     queue = {"QueueArn": "arn:aws:sqs:::log", "Events": ["s3:ObjectCreated:*", "s3:ObjectRemoved:*"]}
     bucket.put_bucket_notification_configuration(NotificationConfiguration={"QueueConfigurations": [queue]})
     bucket.grow("old", b"one", b"two")

@@ -6,6 +6,7 @@ import time
 import pytest
 
 from buckets import Bucket, refused
+from harness import wait_for
 from identities import Principal, new_account, policy, statement, unique
 from machines import NOT_FOUND, NOT_PERMITTED
 from providers import OwnProvider, SignInServer, Slapd, refusal
@@ -85,6 +86,13 @@ def test_another_provider_does_not_give_a_name_away(tmp_path, provider):
         assert refusal(server.by_ldap("ann")) == "AccessDenied", "a new entry of the same name is another person"
 
 
+def assume(sender: Principal, account: Principal, trusted: Principal) -> Principal:
+    trust = policy(statement("sts:AssumeRole", None, Principal={"AWS": trusted.arn}))
+    role = account.iam.create_role(RoleName=unique("role"), AssumeRolePolicyDocument=trust)["Role"]
+    account.iam.put_role_policy(RoleName=role["RoleName"], PolicyName="own", PolicyDocument=policy(statement("*")))
+    return sender.holder(sender.sts.assume_role(RoleArn=role["Arn"], RoleSessionName="guest")["Credentials"])
+
+
 def deny_older_sessions(root: Principal, role: str, action: str) -> None:
     time.sleep(1.1)  # The time in a policy has whole seconds.
     now = datetime.datetime.now(datetime.UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
@@ -98,7 +106,10 @@ def test_a_deny_by_the_time_of_issue_ends_an_operators_older_sessions(server, gr
     server.run("sign-in", "map", "oidc", group, "--role", role, "--operator")
     old, bucket = server.session(visit("olga")), Bucket(root.s3)
     old.s3.put_object(Bucket=bucket.name, Key="before")
+    root.iam.put_role_policy(RoleName=role, PolicyName="own", PolicyDocument=policy(statement("sts:AssumeRole")))
+    (chained := assume(old, root, root)).s3.list_buckets()
     deny_older_sessions(root, role, action)
+    wait_for("the roles that it has assumed end too", lambda: chained.raw.send("GET", "/", headers={"x-amz-security-token": chained.token}).status == 403)
     refused("AccessDenied", old.s3.put_object, Bucket=bucket.name, Key="after")
     refused("AccessDenied", old.iam.delete_role_policy, RoleName=role, PolicyName="revocation")
     Caller(server, old).refused(NOT_PERMITTED, "key", "create", "--user", "root")
@@ -122,12 +133,6 @@ def test_any_other_deny_of_an_operators_role_holds_too(server, group, visit):
 
 
 def test_a_suspension_ends_the_roles_that_the_tenant_has_assumed_in_other_accounts(server):
-    def assume(sender: Principal, account: Principal, trusted: Principal) -> Principal:
-        trust = policy(statement("sts:AssumeRole", None, Principal={"AWS": trusted.arn}))
-        role = account.iam.create_role(RoleName=unique("role"), AssumeRolePolicyDocument=trust)["Role"]
-        account.iam.put_role_policy(RoleName=role["RoleName"], PolicyName="own", PolicyDocument=policy(statement("*")))
-        return sender.holder(sender.sts.assume_role(RoleArn=role["Arn"], RoleSessionName="guest")["Credentials"])
-
     anna, bob, cleo = (new_account(server) for _ in range(3))
     at_bob = assume(anna.new_user(statement("sts:*")), bob, anna)
     sessions = [at_bob, assume(at_bob, cleo, bob), assume(at_bob, bob, bob)]

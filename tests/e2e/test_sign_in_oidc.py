@@ -221,10 +221,11 @@ def test_a_client_authenticates_as_its_provider_asks(spare, provider, monkeypatc
 def test_a_provider_with_tls_needs_its_authority_and_may_change_its_key(spare, tmp_path):
     with OwnProvider(tmp_path, certificate := Certificate(tmp_path / "provider")) as provider:
         spare.start_with(certificate, oidc=provider.settings())
-        spare.session(spare.by_oidc(provider, **STAFF))
+        person = STAFF | {"preferred_username": "only at this provider"}
+        spare.session(spare.by_oidc(provider, **person))
         old, provider.key = provider.key, SigningKey(tmp_path)
-        wait_for("the new key is known", lambda: spare.by_oidc(provider, **STAFF).ok, pause=0.5)
-        assert refusal(spare.by_oidc(provider, sign=old.sign, **STAFF)) == "InvalidIdentityToken"
+        wait_for("the new key is known", lambda: spare.by_oidc(provider, **person).ok, pause=0.5)
+        assert refusal(spare.by_oidc(provider, sign=old.sign, **person)) == "InvalidIdentityToken"
         spare.start_with(oidc=provider.settings())
         assert refusal(spare.post("oidc/start", redirect_uri=spare.console_url)) == "IDPCommunicationError"
         assert "certificate" in spare.problems()

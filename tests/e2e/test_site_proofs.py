@@ -219,11 +219,16 @@ def test_a_tenants_mirror_goes_on_when_its_history_has_expired(pair):
     for number in range(4):
         bucket.put("key", harness.noise(str(number), MIB))
         west.catch_up("accounts", bucket.name)
+    bucket.put("key", DAMAGED)
+    wait_for_problem(west, bucket.name, tenant.name)
     bucket.put("key", BODY)
+    west.catch_up(bucket.name)
+    assert contents(west.s3, bucket.name) == {"key": BODY}, "it may still shrink"
+    bucket.put("key", DAMAGED)
     wait_for_problem(west, bucket.name, tenant.name)
     west.bixi("site", "set", "--history", "1s")
     west.catch_up(bucket.name)
-    assert contents(west.s3, bucket.name) == {"key": BODY}
+    assert contents(west.s3, bucket.name) == {"key": DAMAGED}
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="loop devices need root")

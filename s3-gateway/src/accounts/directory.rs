@@ -18,7 +18,7 @@ use lru::LruCache;
 use platform::clock::{Clock, Instant};
 use platform::shared::Shared;
 use policy::decision::CallerPolicies;
-use policy::policy::{Policy, PolicyKind};
+use policy::policy::PolicyKind;
 use policy::principal::AccountId;
 use s3_client::dates;
 
@@ -202,13 +202,16 @@ impl Directory {
     }
 
     async fn of_token(&self, access_key: &str, token: &Rc<Token>) -> Lookup<Option<Identity>> {
-        if let Some(person) = &token.person
-            && self
-                .find(AccountId(person.account), |account| account.with_id(&person.role_id).cloned())
-                .await?
-                .is_none()
-        {
-            return Ok(None);
+        if let Some(person) = &token.person {
+            let is_chained = !matches!(&token.subject, Subject::Role { id, .. } if *id == person.role_id);
+            // A role that the person has assumed later does not have the policies that revoke the first session.
+            let is_valid = |account: &Account| {
+                let policies = account.identity_of(account.with_id(&person.role_id)?).policies;
+                (!is_chained || !is_revoked(&policies, person.signed_in_ms.unwrap_or(token.issued_ms))).then_some(())
+            };
+            if self.find(AccountId(person.account), is_valid).await?.is_none() {
+                return Ok(None);
+            }
         }
         let account = AccountId(token.account);
         let source = match &token.subject {
@@ -224,9 +227,7 @@ impl Directory {
             let mut identity =
                 Identity { access_key: access_key.to_owned(), token: Some(token.clone()), ..source.clone()? };
             // With the rights of the root user, a session could undo even a revocation of some actions.
-            let is_revoked = |policy: &Rc<Policy>| policy.revokes_session(&dates::iso8601(token.issued_ms));
-            let CallerPolicies { identity: own, boundary, .. } = &identity.policies;
-            identity.is_root = token.is_of_operator() && !own.iter().chain(boundary).any(is_revoked);
+            identity.is_root = token.is_of_operator() && !is_revoked(&identity.policies, token.issued_ms);
             identity.generation.get_or_insert(account.row.generation);
             identity.policies.session.extend(token.policy.iter().map(|document| document.policy(PolicyKind::Identity)));
             identity.policies.session.extend(token.policy_arns.iter().map(|arn| account.managed_policy(arn)));
@@ -245,6 +246,12 @@ impl Directory {
         }
         Ok(token)
     }
+}
+
+/// Whether a role has a Deny by the time of issue that concerns a session of this time.
+fn is_revoked(role: &CallerPolicies, issued_ms: u64) -> bool {
+    let issued = dates::iso8601(issued_ms);
+    role.identity.iter().chain(&role.boundary).any(|policy| policy.revokes_session(&issued))
 }
 
 /// The error for a key that does not exist or is inactive.

@@ -45,6 +45,9 @@ pub struct SignedInPerson {
     /// The account and the unique id of the role with which the person has signed in. All their sessions end with that role.
     pub account: u64,
     pub role_id: String,
+    /// Older tokens lack it.
+    #[serde(default)]
+    pub signed_in_ms: Option<u64>,
 }
 
 /// The source of a session's rights.

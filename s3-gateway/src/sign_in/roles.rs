@@ -137,6 +137,7 @@ impl<'a> RoleOffer<'a> {
                 is_operator: role.is_operator,
                 account,
                 role_id: role.entity.id.clone(),
+                signed_in_ms: Some(issued_ms),
             }),
             begun_by: Vec::new(),
             issued_ms,
