@@ -63,6 +63,56 @@ def test_the_standby_counts_an_object_with_a_snapshot_and_appends_once(pair, kin
     west.assert_sound()
 
 
+def test_both_sites_count_only_the_bytes_that_nothing_but_a_snapshot_has(pair):
+    east, west = pair
+    tenant = new_tenant(east, "10M")
+    bucket = Bucket(tenant.principal.s3)
+    for key, body in {"large": BODY, "small": b"old text", "tagged": b"text", "grown": b"text"}.items():
+        bucket.put(key, body)
+    east.bixi("bucket", "snapshot", f"{bucket.name}@before")
+    west.catch_up("accounts", bucket.name)
+    for key in ("large", "tagged"):
+        bucket.copy_object(Key=key, CopySource=f"{bucket.name}/{key}", MetadataDirective="REPLACE")
+    bucket.put("small", b"new text")
+    bucket.put("grown", b"more", WriteOffsetBytes=4)
+    for deleted, expected in ((None, len(b"old text")), ("large", len(b"old text") + len(BODY))):
+        if deleted:
+            bucket.delete_object(Key=deleted)
+        west.catch_up(bucket.name)
+        assert counted(west, tenant) == counted(east, tenant) and counted(east, tenant)["snapshot_bytes"] == expected
+    for site in pair:
+        site.assert_sound()
+
+
+@pytest.mark.parametrize("kind", ["flat", "tree", "volume"])
+def test_what_the_primary_has_deleted_for_good_takes_no_quota_until_it_is_restored(pair, kind):
+    east, west = pair
+    tenant, name = new_tenant(east, "10M"), unique("data")
+    bucket, dataset = Bucket(tenant.principal.s3), f"{tenant.name}/{name}" if kind == "volume" else name
+    if kind == "volume":
+        tenant.bixi("volume", "create", name, "--size", "6M")
+    else:
+        tenant.bixi("bucket", "create", name, "--kind", kind)
+        tenant.principal.s3.put_object(Bucket=name, Key="old", Body=BODY)
+    west.catch_up("accounts", bucket.name, dataset)
+    assert west.server.stop() == 0
+    if kind == "volume":
+        east.bixi("volume", "delete", dataset, "--yes")
+        east.bixi("volume", "purge", dataset, "--yes")
+    else:
+        tenant.principal.s3.delete_object(Bucket=name, Key="old")
+        tenant.principal.s3.delete_bucket(Bucket=name)
+    west.server.start()
+    west.wait_for(dataset, deleted=True)
+    assert counted(west, tenant) == counted(east, tenant)
+    west.bixi("site", "switchover")
+    tenant.principal.at(west.server).s3.put_object(Bucket=bucket.name, Key="new", Body=BODY)
+    west.assert_sound()
+    west.bixi("volume" if kind == "volume" else "bucket", "restore", dataset)
+    assert counted(west, tenant)["quota_used_bytes"] == 2 * len(BODY)
+    west.assert_sound()
+
+
 def test_the_upgrade_corrects_what_a_standby_has_counted_twice(tmp_path, monkeypatch):
     present, released = harness.program, harness.previous_program(harness.LEVEL_37)
     monkeypatch.setattr(harness, "program", lambda name="bixi": released)

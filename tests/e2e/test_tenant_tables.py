@@ -129,6 +129,23 @@ def test_the_memory_of_open_webhdfs_files(site):
     assert contents(greedy.principal.s3, hdfs.tree) == dict.fromkeys(names, b"text")
 
 
+def test_webhdfs_writers_that_need_more_memory_than_there_is_finish_in_turn(tmp_path):
+    def in_two_halves():
+        yield BODY[:MIB]
+        all_have_begun.wait(PATIENCE)
+        yield BODY[MIB : 2 * MIB]
+
+    all_have_begun = threading.Barrier(30)
+    (tmp_path / "bixi.toml").write_text(f"[s3]\nmemory_budget_bytes = {MIB}\n")
+    with running_source(tmp_path, "--config", tmp_path / "bixi.toml", *port_flags()) as site:
+        (tenant,) = tenants(site, 1)
+        tree = tenant.new_tree()
+        with concurrent.futures.ThreadPoolExecutor(30) as pool:
+            written = pool.map(lambda name: Hdfs(site.server, tree, tenant.principal)("CREATE", str(name), in_two_halves()), range(30))
+            assert set(written) == {True}
+        assert Hdfs(site.server, tree, tenant.principal)("OPEN", "7", length=300_000, offset=MIB - 9) == BODY[MIB - 9 :][:300_000]
+
+
 def packed(name: str, size: int = 0, layout: int = tarfile.GNU_FORMAT, link: str = "") -> bytes:
     member = tarfile.TarInfo(name)
     member.size, member.linkname, member.type = size, link, tarfile.SYMTYPE if link else tarfile.REGTYPE

@@ -37,7 +37,8 @@ pub struct EventTarget {
     pub waiting: u64,
     /// The events that were dropped because too many were waiting.
     pub dropped: u64,
-    /// The tenants whose buckets may name it; `*` stands for all.
+    /// The tenants whose buckets may name it; `*` stands for all. It is left out if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub accounts: Vec<String>,
 }
 

@@ -83,6 +83,7 @@ pub struct TreeTotals {
     /// The account that owns it.
     pub account: String,
     /// It is a standby's copy that has not arrived whole yet. The other fields are then empty.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub incomplete: bool,
     /// Files and directories, without those that only snapshots hold.
     pub inodes: u64,

@@ -6,7 +6,7 @@
 use prost::Enumeration;
 use types::names::ROOT_ACCOUNT;
 
-use self::Standing::{Drill, Filling, Incomplete, Live, OfLedger, Standby, Trashed};
+use self::Standing::{Drill, Filling, History, Incomplete, Live, OfLedger, Standby, Trashed};
 
 /// Sixteen random digits follow, so that neither a tenant nor the other site can have the name.
 pub const LEDGER_BUCKET_PREFIX: &str = "bixi-usage-";
@@ -27,15 +27,26 @@ pub enum Standing {
     Incomplete = 5,
     /// It ends with the drill.
     Drill = 6,
+    /// The primary has deleted it for good, and a standby has kept it in the trash for its history.
+    History = 7,
+}
+
+/// Which of an account's counts against its quota has the bytes of a bucket or a volume.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum QuotaCount {
+    Main,
+    /// A drill has the same quota once more.
+    OfDrill,
+    None,
 }
 
 impl Standing {
-    /// Whether it counts against the quota together with the account's other data. A standby's copies do, because the count must
-    /// be right at a failover. A drill has the same quota once more.
-    pub fn shares_quota(self) -> bool {
+    /// A standby's copies count as at the primary, because the count must be right at a failover.
+    pub fn quota_count(self) -> QuotaCount {
         match self {
-            Live | OfLedger | Filling | Trashed | Standby | Incomplete => true,
-            Drill => false,
+            Live | OfLedger | Filling | Trashed | Standby | Incomplete => QuotaCount::Main,
+            Drill => QuotaCount::OfDrill,
+            History => QuotaCount::None,
         }
     }
 
@@ -43,7 +54,7 @@ impl Standing {
     pub fn is_billed(self) -> bool {
         match self {
             Live | Filling | Trashed => true,
-            OfLedger | Standby | Incomplete | Drill => false,
+            OfLedger | Standby | Incomplete | Drill | History => false,
         }
     }
 
@@ -51,21 +62,21 @@ impl Standing {
     pub fn is_missed_by_peer(self) -> bool {
         match self {
             Live => true,
-            OfLedger | Filling | Trashed | Standby | Incomplete | Drill => false,
+            OfLedger | Filling | Trashed | Standby | Incomplete | Drill | History => false,
         }
     }
 
     pub fn is_backed_up(self) -> bool {
         match self {
             Live | OfLedger | Standby | Incomplete => true,
-            Filling | Trashed | Drill => false,
+            Filling | Trashed | Drill | History => false,
         }
     }
 
     /// Whether `fsck` and other readers can expect its rows to be whole.
     pub fn is_whole(self) -> bool {
         match self {
-            Live | OfLedger | Trashed | Standby | Drill => true,
+            Live | OfLedger | Trashed | Standby | Drill | History => true,
             Filling | Incomplete => false,
         }
     }
@@ -74,7 +85,7 @@ impl Standing {
     pub fn causes_events(self) -> bool {
         match self {
             Live | OfLedger => true,
-            Filling | Trashed | Standby | Incomplete | Drill => false,
+            Filling | Trashed | Standby | Incomplete | Drill | History => false,
         }
     }
 }

@@ -98,7 +98,7 @@ pub(crate) fn count_at(tree: &mut Tree<'_>, tick: Tick, key: &[u8], version: &Ob
     Ok(0)
 }
 
-/// Whether a later row of a key still has the bytes of an earlier one. Tags and appends keep them, and an overwrite does not.
+/// Whether a later row of a key still has the bytes of an earlier one. Tags, appends and a copy onto itself keep them, and an overwrite does not.
 pub fn has_bytes_of(later: &ObjectRow, earlier: &ObjectRow) -> bool {
     (later.id(), later.body.first_blob()) == (earlier.id(), earlier.body.first_blob())
 }

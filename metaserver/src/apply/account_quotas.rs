@@ -29,17 +29,21 @@ pub(super) enum Fit {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Payer<'a> {
     pub account: &'a str,
-    /// See [`proto::standing::Standing::shares_quota`].
+    /// See [`proto::standing::Standing::quota_count`].
     pub is_in_drill: bool,
 }
 
+/// No account has this name, so it has no count.
+const NOBODY: Payer<'static> = Payer { account: "", is_in_drill: false };
+
 impl<'a> Payer<'a> {
     pub fn of_bucket(bucket: &'a BucketRow) -> Payer<'a> {
-        Payer { account: &bucket.owner, is_in_drill: bucket.is_of_drill }
+        if bucket.is_only_history { NOBODY } else { Payer { account: &bucket.owner, is_in_drill: bucket.is_of_drill } }
     }
 
     pub fn of_volume(volume: &'a VolumeRow) -> Payer<'a> {
-        Payer { account: account_of(&volume.name), is_in_drill: volume.is_drill_clone() }
+        let account = account_of(&volume.name);
+        if volume.is_only_history { NOBODY } else { Payer { account, is_in_drill: volume.is_drill_clone() } }
     }
 
     pub fn of_new_volume(name: &'a str) -> Payer<'a> {

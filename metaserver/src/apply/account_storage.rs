@@ -7,7 +7,7 @@ use proto::bucket_snapshot::CloneRow;
 use proto::keys::{self, table};
 use proto::level;
 use proto::rows::{BucketKind, BucketRow, TrashRow};
-use proto::standing::Standing;
+use proto::standing::{QuotaCount, Standing};
 use proto::trash::TrashedVolumeRow;
 use proto::volume::VolumeRow;
 use types::ids::BucketId;
@@ -42,8 +42,8 @@ impl Counted {
     pub(crate) fn covers(self, standing: Standing) -> bool {
         match self {
             Counted::All => true,
-            Counted::OutsideDrill => standing.shares_quota(),
-            Counted::InDrill => !standing.shares_quota(),
+            Counted::OutsideDrill => standing.quota_count() == QuotaCount::Main,
+            Counted::InDrill => standing.quota_count() == QuotaCount::OfDrill,
         }
     }
 }
@@ -74,14 +74,11 @@ pub(super) fn set_quota(txn: &mut Txn<'_>, env: &Env, account: &str, quota: Quot
 }
 
 /// When the cluster rises to that level: takes what lies in a drill out of each account's count, and has the leader correct what
-/// the snapshots of mirrored buckets have counted twice.
+/// the snapshots of flat buckets have counted twice.
 pub(super) fn count_by_standing(txn: &mut Txn<'_>, env: &Env) -> Applied {
     let env = &Env { level: level::STANDINGS, ..*env };
     for (key, value) in txn.scan_prefix(&[table::ACCOUNT_USAGE], usize::MAX)? {
         set_quota(txn, env, &String::from_utf8_lossy(&key[1..]), UsageRow::from_bytes(&value)?.quota)?;
-    }
-    if txn.get_bytes(&keys::site())?.is_none() {
-        return Ok(());
     }
     for bucket in txn.table::<BucketRow>(table::BUCKET)? {
         if bucket.kind() == BucketKind::Flat && trees::share(txn, bucket.id())?.snapshots > 0 {

@@ -19,6 +19,9 @@ pub(crate) enum FoundIn {
 }
 
 pub(crate) fn of_bucket(txn: &Txn<'_>, row: &BucketRow, found_in: FoundIn) -> Result<Standing, StoreFault> {
+    if row.is_only_history {
+        return Ok(Standing::History);
+    }
     if row.is_of_drill {
         return Ok(Standing::Drill);
     }
@@ -31,6 +34,9 @@ pub(crate) fn of_bucket(txn: &Txn<'_>, row: &BucketRow, found_in: FoundIn) -> Re
 }
 
 pub(crate) fn of_volume(txn: &Txn<'_>, row: &VolumeRow, found_in: FoundIn) -> Result<Standing, StoreFault> {
+    if row.is_only_history {
+        return Ok(Standing::History);
+    }
     if row.is_drill_clone() { Ok(Standing::Drill) } else { derive(txn, &keys::dataset_of_volume(row.id()), found_in) }
 }
 

@@ -73,7 +73,7 @@ pub(super) fn restore(txn: &mut Txn<'_>, env: &Env, body: &RestoreBucket) -> App
         return refuse(Refusal::BucketExists, format!("there is a bucket {name}"));
     }
     let is_of_drill = row.bucket.is_of_drill && name == row.bucket.name;
-    let mut bucket = BucketRow { name, is_of_drill, ..row.bucket.clone() };
+    let mut bucket = BucketRow { name, is_of_drill, is_only_history: false, ..row.bucket.clone() };
     move_count(txn, &row.bucket, &bucket)?;
     if !body.settings.is_empty() {
         settings::change(txn, &mut bucket, Versioning::Unversioned, &body.settings)?;
@@ -83,7 +83,15 @@ pub(super) fn restore(txn: &mut Txn<'_>, env: &Env, body: &RestoreBucket) -> App
     Ok(bucket)
 }
 
-/// A bucket that leaves a drill counts with the account's other data from then on, also beyond the quota.
+pub(super) fn keep_only_as_history(txn: &mut Txn<'_>, env: &Env, bucket: BucketId) -> Applied {
+    let row = trash_row(txn, env, bucket)?;
+    let history = BucketRow { is_only_history: true, ..row.bucket.clone() };
+    move_count(txn, &row.bucket, &history)?;
+    txn.put(keys::trash(env.partition, bucket), &TrashRow { bucket: history, ..row });
+    Ok(())
+}
+
+/// Follows a change of the bucket's standing, also beyond the quota.
 fn move_count(txn: &mut Txn<'_>, old: &BucketRow, new: &BucketRow) -> Applied {
     let from = Payer::of_bucket(old);
     let to = Payer::of_bucket(new);

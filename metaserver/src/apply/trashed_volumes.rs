@@ -9,7 +9,9 @@ use proto::refusal::Refusal;
 use proto::trash::{GiveUpVolume, RestoreVolume, TrashVolume, TrashedVolumeRow};
 use proto::volume::VolumeRow;
 use proto::{keys, level};
+use types::ids::VolumeId;
 
+use super::account_quotas::Payer;
 use super::context::{Applied, Env, refuse};
 use super::trash::KEEP_MS_MAX;
 use super::txn::Txn;
@@ -54,6 +56,9 @@ pub(super) fn restore(txn: &mut Txn<'_>, env: &Env, body: &RestoreVolume) -> App
     if txn.get_bytes(&keys::volume(&name))?.is_some() {
         return refuse(Refusal::Exists, format!("there is a volume {name}"));
     }
+    if std::mem::take(&mut volume.is_only_history) {
+        account_quotas::change_other(txn, Payer::of_volume(&volume), 0, volume.charged_bytes())?;
+    }
     account_quotas::move_volume(txn, &volume, &name)?;
     volume.is_of_drill &= name == volume.name || env.level < proto::level::DRILL_NAMES;
     volume.name = name;
@@ -62,6 +67,14 @@ pub(super) fn restore(txn: &mut Txn<'_>, env: &Env, body: &RestoreVolume) -> App
     txn.put_bytes(keys::volume_number(env.partition, volume.id()), volume.name.clone().into_bytes());
     save(txn, env, &mut volume);
     Ok(volume)
+}
+
+pub(super) fn keep_only_as_history(txn: &mut Txn<'_>, env: &Env, id: VolumeId) -> Applied {
+    let mut row = trashed(txn, env, id)?;
+    account_quotas::change_other(txn, Payer::of_volume(&row.volume), row.volume.charged_bytes(), 0)?;
+    row.volume.is_only_history = true;
+    txn.put(keys::trashed_volume(env.partition, id), &row);
+    Ok(())
 }
 
 pub(super) fn give_up(txn: &mut Txn<'_>, env: &Env, body: &GiveUpVolume) -> Applied<VolumeRow> {

@@ -89,7 +89,11 @@ pub(super) fn push(
         }
     }
     if let Some(null) = latest.take_if(|latest| latest.row.id() == row.id()) {
-        rows.destroy(&null, false)?;
+        let keeps_bytes = null.row.meta.lock.is_none() && tree::s3_rows::has_bytes_of(&row, &null.row);
+        match keeps_bytes && rows.env.level >= proto::level::STANDINGS {
+            true => rows.discard_moved(&null)?,
+            false => _ = rows.destroy(&null, false)?,
+        }
     } else if row.is_suspended
         && let Some(null) = at(rows.txn, keys::old_version(bucket, key, NULL))?
     {

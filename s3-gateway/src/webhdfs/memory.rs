@@ -13,6 +13,8 @@ use crate::gateway::Gateway;
 
 /// Fewer buffered bytes are not stored ahead of time, which bounds the extents of a file.
 const FLUSHED_LEN_MIN: usize = 64 << 10;
+/// A file that has waited so long stores all that it has buffered, or else many waiting files could keep each other from going on.
+const FLUSH_PATIENCE: Duration = Duration::from_millis(500);
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 const PATIENCE: Duration = Duration::from_secs(600);
 
@@ -42,13 +44,16 @@ impl FileMemory {
 
     /// Waits until there is room for `len` more bytes. They are in memory at most twice: as received, and joined for an append.
     pub async fn admit(&mut self, len: usize, receiver: &mut Receiver, writer: &mut BlobWriter) -> S3Result<()> {
-        let deadline = self.clock.now() + PATIENCE;
+        let began = self.clock.now();
         // It does not queue, because the account's requests by S3 would then be refused.
         while !self.portion.try_grow((2 * (self.held_len + len)).min(self.amount_max), self.headroom) {
-            if self.clock.now() > deadline {
+            if self.clock.now() > began + PATIENCE {
                 return Err(Code::SlowDown.into());
             }
             self.give_back(receiver, writer).await?;
+            if self.held_len > 0 && self.clock.now() > began + FLUSH_PATIENCE {
+                self.flush(writer).await?;
+            }
             self.clock.sleep(RETRY_PAUSE).await;
         }
         self.held_len += len;
@@ -61,10 +66,15 @@ impl FileMemory {
         receiver.flush().await?;
         self.portion.shrink(self.held_len);
         if self.held_len >= FLUSHED_LEN_MIN && !self.portion.has_room_beside(self.headroom + self.amount_max) {
-            writer.flush().await?;
-            self.held_len = 0;
-            self.portion.shrink(0);
+            self.flush(writer).await?;
         }
+        Ok(())
+    }
+
+    async fn flush(&mut self, writer: &mut BlobWriter) -> S3Result<()> {
+        writer.flush().await?;
+        self.held_len = 0;
+        self.portion.shrink(0);
         Ok(())
     }
 }

@@ -163,7 +163,7 @@ impl AdminCall {
         let has_standings = self.objects().has_level(level::STANDINGS).await.map_err(object_error)?;
         for entry in view.usage.iter().filter(|entry| entry.bucket.kind() == BucketKind::Flat) {
             let sum = all.entry(&entry.bucket.owner).or_default();
-            if entry.standing().shares_quota() || !has_standings {
+            if entry.standing().quota_count() == proto::standing::QuotaCount::Main || !has_standings {
                 sum.flat = sum.flat.plus(entry.row.usage);
             }
         }

@@ -61,6 +61,9 @@ pub struct BucketRow {
     /// The name on the drill's port, for a bucket with a hashed name (`drill_names`). Since feature level 24.
     #[prost(string, optional, tag = "13")]
     pub real_name: Option<String>,
+    /// A standby keeps it in the trash for its history, and the primary has deleted it for good. Since feature level 39.
+    #[prost(bool, tag = "14")]
+    pub is_only_history: bool,
 }
 
 impl BucketRow {

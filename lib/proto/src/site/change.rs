@@ -176,7 +176,7 @@ pub struct AtStep {
 pub struct Receive {
     #[prost(message, required, tag = "10")]
     pub at: AtStep,
-    #[prost(oneof = "ReceiveStep", tags = "1,2,3,4,5,6")]
+    #[prost(oneof = "ReceiveStep", tags = "1,2,3,4,5,6,7")]
     pub step: Option<ReceiveStep>,
 }
 
@@ -196,6 +196,9 @@ pub enum ReceiveStep {
     Undo(Nothing),
     #[prost(message, tag = "6")]
     Retire(Nothing),
+    /// Like `Retire`, for a dataset that is not even in the primary's trash. Since feature level 39.
+    #[prost(message, tag = "7")]
+    RetireAsHistory(Nothing),
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]

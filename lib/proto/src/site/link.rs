@@ -251,6 +251,9 @@ pub struct PeerDataset {
     pub began_with: Option<SnapshotName>,
     #[prost(string, tag = "12")]
     pub attached_by: String,
+    /// It is deleted, and not in the trash.
+    #[prost(bool, tag = "13")]
+    pub is_gone: bool,
 }
 
 /// The answer to any [`PeerQuestion`].

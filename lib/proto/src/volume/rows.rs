@@ -156,6 +156,9 @@ pub struct VolumeRow {
     /// It has had bytes in doubt, so its snapshots may have some. Since feature level 38.
     #[prost(bool, tag = "48")]
     pub was_in_doubt: bool,
+    /// A standby keeps it in the trash for its history, and the primary has deleted it for good. Since feature level 39.
+    #[prost(bool, tag = "49")]
+    pub is_only_history: bool,
 }
 
 /// What a provisioner keeps with a volume, so that it needs no state of its own.

@@ -165,6 +165,14 @@ pub(super) fn retire(txn: &mut Txn<'_>, env: &Env, dataset: &mut DatasetRow) -> 
     Ok(())
 }
 
+/// Takes a retired copy out of its account's quota. The account has deleted it for good, and cannot purge it here.
+pub(super) fn keep_only_as_history(txn: &mut Txn<'_>, env: &Env, dataset: &DatasetRow) -> Applied {
+    match dataset.kind() {
+        DatasetKind::Volume => trashed_volumes::keep_only_as_history(txn, env, dataset.volume()),
+        _ => trash::keep_only_as_history(txn, env, dataset.bucket()),
+    }
+}
+
 /// Takes a retired copy out of the trash, under the name that it had or, if a bucket or volume of this site has that, another.
 pub(super) fn revive(txn: &mut Txn<'_>, env: &Env, dataset: &mut DatasetRow) -> Applied {
     let name = datasets::locate(txn, dataset)?.map(|found| found.row).unwrap_or_default();

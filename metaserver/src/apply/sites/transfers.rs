@@ -45,7 +45,11 @@ pub(super) fn receive(txn: &mut Txn<'_>, env: &Env, body: &Receive) -> Applied<D
             dataset.role_change = Some(RoleChange { role: Role::Standby.into(), ..RoleChange::default() })
         }
         Some(ReceiveStep::Retire(_)) => copies::retire(txn, env, &mut dataset)?,
-        None => return refuse(Refusal::Malformed, "unknown operation"),
+        Some(ReceiveStep::RetireAsHistory(_)) if env.level >= proto::level::STANDINGS => {
+            copies::retire(txn, env, &mut dataset)?;
+            copies::keep_only_as_history(txn, env, &dataset)?;
+        }
+        Some(ReceiveStep::RetireAsHistory(_)) | None => return refuse(Refusal::Malformed, "unknown operation"),
     }
     datasets::save(txn, &dataset);
     Ok(dataset)

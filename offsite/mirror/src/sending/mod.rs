@@ -271,7 +271,7 @@ fn local_of(dataset: &Dataset, name: SnapshotName) -> Result<u64> {
 }
 
 fn for_peer(view: DatasetView) -> PeerDataset {
-    let DatasetView { row, name, group, is_deleted, newest, unchanged_ms, revision, attached_by, .. } = view;
+    let DatasetView { row, name, group, is_deleted, is_gone, newest, unchanged_ms, revision, attached_by, .. } = view;
     PeerDataset {
         id: row.id,
         kind: row.kind,
@@ -282,6 +282,7 @@ fn for_peer(view: DatasetView) -> PeerDataset {
         name,
         group,
         is_deleted,
+        is_gone,
         unchanged_ms,
         revision,
         attached_by,

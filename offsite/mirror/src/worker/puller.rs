@@ -249,6 +249,10 @@ impl Round<'_> {
             };
             let gives_way = stays && self.survey.datasets.iter().any(is_successor);
             let view = view.clone();
+            let step = match peer.is_some_and(|peer| peer.is_gone) && self.link.has_own_level(level::STANDINGS) {
+                true => ReceiveStep::RetireAsHistory(Nothing {}),
+                false => ReceiveStep::Retire(Nothing {}),
+            };
             if stays {
                 shared.tracker.borrow_mut().of(id).advance(row.epoch, self.asked, 0);
             }
@@ -256,7 +260,7 @@ impl Round<'_> {
                 if gives_way {
                     return move_aside(&shared, id).await.map(|()| Duration::ZERO);
                 }
-                retire(&shared, view).await.map(|()| Duration::ZERO)
+                retire(&shared, view, step).await.map(|()| Duration::ZERO)
             });
         } else if row.newest != 0 && peer.is_some_and(|peer| self.is_pulled(peer)) && !row.verification.is_repairing {
             self.verify(row);
@@ -455,12 +459,12 @@ async fn move_aside(shared: &Shared, id: DatasetId) -> Result<()> {
     meta.receive(&mut row, 0, ReceiveStep::Describe(Description { name, ..description })).await
 }
 
-async fn retire(shared: &Shared, view: DatasetView) -> Result<()> {
+async fn retire(shared: &Shared, view: DatasetView, step: ReceiveStep) -> Result<()> {
     let mut row = view.row.clone();
     if row.transfer.is_some() {
         shared.receiver.undo(&mut row).await?;
     } else {
         role_changes::close(&shared.receiver, &view).await?;
     }
-    shared.context().meta.receive(&mut row, 0, ReceiveStep::Retire(Nothing {})).await
+    shared.context().meta.receive(&mut row, 0, step).await
 }

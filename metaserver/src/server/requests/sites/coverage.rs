@@ -121,12 +121,13 @@ fn history_of_volumes(txn: &Txn<'_>, account: &str) -> Result<u64> {
     let mut bytes = 0;
     for (_, value) in txn.scan_prefix(&keys::volume(&format!("{account}/")), usize::MAX)? {
         let volume = VolumeRow::from_bytes(&value)?;
-        if standings::of_volume(txn, &volume, FoundIn::Named)?.shares_quota() {
+        if standings::of_volume(txn, &volume, FoundIn::Named)? != Standing::Drill {
             bytes += bytes_of_chunks(txn, volume.id(), VolumeChunkRow::is_dropped)?;
         }
     }
     for TrashedVolumeRow { volume, .. } in txn.table(table::TRASHED_VOLUME)? {
-        if account_of(&volume.name) == account && standings::of_volume(txn, &volume, FoundIn::Trash)?.shares_quota() {
+        if account_of(&volume.name) == account && standings::of_volume(txn, &volume, FoundIn::Trash)? != Standing::Drill
+        {
             bytes += bytes_of_chunks(txn, volume.id(), |_| true)?;
         }
     }
