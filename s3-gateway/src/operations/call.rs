@@ -250,24 +250,23 @@ impl Call {
     pub fn payload(&mut self) -> S3Result<Payload> {
         let signed = std::mem::replace(&mut self.caller.payload, SignedPayload::Unsigned);
         let len = payload::decoded_len(&self.parts.headers, &signed)?.ok_or(Code::MissingContentLength)?;
-        self.take_payload(signed, len)
+        self.take_payload(signed, len, len)
     }
 
     /// Takes the whole body, which may be absent, and verifies it.
     pub async fn small_body(&mut self, len_max: usize) -> S3Result<Vec<u8>> {
         let signed = std::mem::replace(&mut self.caller.payload, SignedPayload::Unsigned);
         let len = payload::decoded_len(&self.parts.headers, &signed)?.unwrap_or(0);
-        if len > len_max as u64 && len <= payload::BODY_MAX {
-            return Err(Code::MalformedXML.into());
-        }
-        receive::document(self.take_payload(signed, len)?, &self.parts.headers, len_max).await
+        // One that is too long is refused unread, and so takes no memory.
+        let read_len = if len > len_max as u64 { 0 } else { len };
+        receive::document(self.take_payload(signed, len, read_len)?, &self.parts.headers, len_max).await
     }
 
-    fn take_payload(&mut self, signed: SignedPayload, len: u64) -> S3Result<Payload> {
+    fn take_payload(&mut self, signed: SignedPayload, len: u64, read_len: u64) -> S3Result<Payload> {
         let incoming = self.incoming.take().ok_or_else(|| S3Error::from(Code::InternalError))?;
         let idle = self.gateway.config.body_timeout();
         let payload = Payload::new(&self.gateway.platform, incoming, &self.parts.headers, signed, len, idle)?;
-        self.reservation = Some(self.gateway.reserve_incoming(self.meter.holder(), len)?);
+        self.reservation = Some(self.gateway.reserve_incoming(self.meter.holder(), read_len)?);
         let received = &mut self.gateway.metrics.lock().received_bytes;
         *received = received.saturating_add(len);
         Ok(payload)
