@@ -9,7 +9,7 @@ use crate::chunk::writer::WriteError;
 use crate::meta::MetaError;
 
 /// What a caller can do about a failed object operation. Gateways map it in one table. Any operation may be `Unavailable`.
-#[derive(Debug, Error)]
+#[derive(Clone, Debug, Error)]
 pub enum ObjectError {
     #[error("bucket does not exist")]
     NoSuchBucket,

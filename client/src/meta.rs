@@ -14,6 +14,7 @@ use bytes::Bytes;
 use crypto::secret::Secret;
 use platform::Platform;
 use platform::clock::Instant;
+use platform::fair_budget::{FairBudget, Holder, Portion};
 use proto::account::Generations;
 use proto::ask::{TypedQuery, View};
 use proto::event::EventOrigin;
@@ -46,6 +47,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 /// Commands outstanding at once; the metaserver refuses more than 1,024.
 const OUTSTANDING_MAX: usize = 512;
+/// A tenant may have three quarters of those that others leave.
+const TENANT_FACTOR: usize = 3;
 
 /// Why the metaserver did not do what was asked.
 #[derive(Debug, Error, Clone)]
@@ -89,6 +92,8 @@ struct MetaClientState {
     registering: Cell<bool>,
     next_sequence: Cell<u64>,
     outstanding: RefCell<BTreeSet<u64>>,
+    /// The accounts' shares of `outstanding`.
+    window: FairBudget,
     changed: tokio::sync::Notify,
     owned: Owned,
     tenants: Arc<Tenants>,
@@ -155,6 +160,7 @@ impl MetaClient {
             registering: Cell::new(false),
             next_sequence: Cell::new(1),
             outstanding: RefCell::new(BTreeSet::new()),
+            window: FairBudget::with_factor(OUTSTANDING_MAX, TENANT_FACTOR),
             changed: tokio::sync::Notify::new(),
             owned: Owned::default(),
             tenants,
@@ -325,6 +331,14 @@ impl MetaClient {
             self.0.outstanding.borrow_mut().clear();
             self.0.next_sequence.set(1);
             self.0.session.set(outcome.read::<Registered>().id);
+        }
+    }
+
+    /// Waits until an account may have another command under way. The caller holds the result until it has the outcome.
+    pub(crate) async fn place_in_window(&self, holder: Holder) -> Portion {
+        match self.0.window.try_take(holder, 1) {
+            Some(place) => place,
+            None => Box::pin(self.0.window.take(holder, 1)).await,
         }
     }
 

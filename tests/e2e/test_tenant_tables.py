@@ -13,10 +13,11 @@ import pytest
 
 import nfs
 from buckets import Bucket, refused
-from cold import COLD, SHORT_DAYS, cool, running_cloud
+from cold import COLD, SHORT_DAYS, cool, holds, running_cloud, tier
 from harness import PATIENCE, free_port, noise, wait_for
 from identities import new_account, unique
 from machines import MIB
+from mounts import Tree, delegated, stopped
 from providers import OwnProvider, SignInServer
 from remotes import REMOTE, Store, running_source
 from sites import contents
@@ -317,3 +318,120 @@ def test_the_fetches_from_remotes_and_the_slow_reads_of_nfs(tmp_path):
             assert own.read(file) == body
         finally:
             is_back.set()
+
+
+@contextlib.contextmanager
+def hanging_reads(cloud, is_stuck=lambda request: True):
+    """Yields the paths of the reads of cold bytes that the remote does not answer."""
+    is_back, asked = threading.Event(), []
+
+    def hang(request):
+        if request.method == "GET" and "/blobs/" in request.path and is_stuck(request):
+            asked.append(request.path)
+            is_back.wait(300)
+
+    cloud.front.quirk = hang
+    try:
+        yield asked
+    finally:
+        is_back.set()
+
+
+def test_the_restores_of_cold_data(site, tmp_path):
+    greedy, modest = tenants(site)
+    with running_cloud(tmp_path) as cloud:
+        tier(site, cloud.store, "GLACIER")
+        flood, own = Bucket(greedy.principal.s3), Bucket(modest.principal.s3)
+        for number in range(64):
+            flood.put(str(number), BODY[: MIB // 16], StorageClass="GLACIER")
+        holds(site, 4)
+        of_flood = set(cloud.store.sizes("blobs/"))
+        own.put("key", BODY[:MIB], StorageClass="GLACIER")
+        holds(site, 5)
+        with hanging_reads(cloud, lambda request: any(request.path.endswith(name) for name in of_flood)) as asked:
+            for name in flood.names():
+                flood.restore_object(Key=name, RestoreRequest={"Days": 1})
+            wait_for("its restores are under way", lambda: asked)
+            own.restore_object(Key="key", RestoreRequest={"Days": 1})
+            wait_for("it is restored", lambda: "expiry-date" in own.head_object(Key="key")["Restore"], 15, pause=0.2)
+            assert own.read("key") == BODY[:MIB]
+        holds(site, 5)
+        assert {flood.read(name) for name in flood.names()} == {BODY[: MIB // 16]}
+
+
+def test_the_memory_of_copies(site, tmp_path):
+    def copy_a_range(bucket: Bucket) -> None:
+        upload = bucket.create_multipart_upload(Key="copy")["UploadId"]
+        source = {"CopySource": f"{bucket.name}/key", "CopySourceRange": f"bytes=1-{len(BODY) + MIB}"}
+        bucket.upload_part_copy(Key="copy", UploadId=upload, PartNumber=1, **source)
+
+    greedy, modest = tenants(site)
+    with running_cloud(tmp_path) as cloud, concurrent.futures.ThreadPoolExecutor(30) as pool:
+        tier(site, cloud.store, COLD)
+        flood, own = Bucket(greedy.principal.client("s3", max_pool_connections=30)), Bucket(modest.principal.s3)
+        flood.put("key", BODY * 2, StorageClass=COLD)
+        own.put("key", BODY * 2)
+        holds(site, 10)
+        with hanging_reads(cloud) as asked:
+            copies = [pool.submit(copy_a_range, flood) for _ in range(30)]
+            wait_for("they have begun", lambda: asked and site.server.metrics()["bixi_s3_requests_in_flight"] >= len(copies))
+            copy_a_range(own)
+            assert_works(modest)
+            assert not any(copy.done() for copy in copies)
+
+
+def test_the_window_of_commands(tmp_path):
+    in_flight = lambda: site.server.metrics()["bixi_metadata_commands_in_flight"]
+    with running_source(tmp_path, "--threads", "1") as site, Tree(site.server) as tree:
+        greedy, modest = tenants(site)
+        tree.name, own = greedy.new_tree(), Bucket(modest.principal.s3)
+        delegated(tree, mount := tree.mount("writeback"), "top")
+        targets = [greedy.principal.raw.presigned("PUT", f"/{tree.name}/top/{number}") for number in range(600)]
+        puts = [f"PUT {target} HTTP/1.1\r\nhost: {site.server.s3}\r\ncontent-length: 0\r\n\r\n" for target in targets]
+        with contextlib.ExitStack() as stack:
+            # The commands wait until the mount gives its directory back.
+            with stopped(mount.process):
+                waiting = stack.enter_context(stalled(site.server.s3, puts))
+                wait_for("all have arrived", lambda: site.server.metrics()["bixi_s3_requests_in_flight"] >= len(puts))
+                wait_for("its share is taken", lambda: in_flight() >= 384)
+                own.put("key")
+                assert 384 <= in_flight() < 400
+            assert {put.recv(12) for put in waiting} == {b"HTTP/1.1 200"}
+
+
+@pytest.mark.timeout(600)
+def test_the_results_of_restored_paths(site):
+    def restore(caller: Caller, tree: str, number: int, resume: bool = False) -> int:
+        request = {"bucket": tree, "snapshot": "old", "path": "file", "id": number, "resume": resume}
+        return caller.send("POST /v1/trees/restore", request).status
+
+    greedy, modest = both = tenants(site)
+    flood, own = trees = [caller.new_tree() for caller in both]
+    for caller, tree in zip(both, trees, strict=True):
+        caller.principal.s3.put_object(Bucket=tree, Key="file")
+        caller.bixi("bucket", "snapshot", f"{tree}@old")
+    assert restore(modest, own, 1) == 200
+    assert {restore(greedy, flood, number) for number in range(1, 1030)} == {200}
+    assert [restore(modest, own, 1, resume=True), restore(greedy, flood, 1, resume=True)] == [200, 409]
+
+
+def test_the_files_of_the_audit_log(tmp_path):
+    def records(directory: str) -> list:
+        return [json.loads(line) for path in sorted((log / directory).glob("*.jsonl")) for line in path.read_text().splitlines()]
+
+    log = tmp_path / "audit"
+    (tmp_path / "bixi.toml").write_text("[audit]\nfile_bytes = 32768\nfiles_max = 4\nolder_bytes = 131072\n")
+    with running_source(tmp_path, "--config", tmp_path / "bixi.toml", "--audit-dir", log) as site:
+        greedy, modest = tenants(site)
+        assert_works(modest)
+        for _ in range(2):
+            for number in range(1000):
+                greedy.principal.raw.send("DELETE", "/absent/key", sign=number % 2 == 0)
+            wait_for("all files are divided", lambda: not list(log.glob("older/*.jsonl")))
+            site.server.kill()
+            site.server.start()
+        assert not any(record["account"] == modest.name for record in records(""))
+        assert "s3:PutObject" in [record["action"] for record in records(f"older/{modest.name}")]
+        assert records("older/root") and records("older/-") and records(f"older/{greedy.name}")[0]["sequence"] > 1000
+        assert sum(path.stat().st_size for path in log.glob("older/*/*")) <= 131072
+        assert site.bixi("audit", "verify")["problems"] == []

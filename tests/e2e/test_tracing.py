@@ -7,6 +7,7 @@ import threading
 import pytest
 
 from harness import Server, noise, wait_for
+from identities import new_account
 from raw import Raw
 from signs import running
 
@@ -75,6 +76,17 @@ def test_a_collector_that_hangs_costs_spans_and_no_requests(server, collector):
     assert all(raw.send("HEAD", "/private").status == 200 for _ in range(2500))
     metrics = server.metrics()
     assert metrics["bixi_traces_queued"] <= 2048 and metrics["bixi_traces_dropped_total"] > 0
+
+
+@pytest.mark.long
+def test_an_account_that_fills_the_queue_loses_only_its_own_traces(server, collector):
+    greedy, modest, trace = new_account(server), new_account(server), "2" * 32
+    collector.answering.clear()
+    assert all(greedy.raw.send("GET", "/").status == 200 for _ in range(2500))
+    modest.raw.send("GET", "/", headers={"traceparent": f"00-{trace}-{PARENT}-01"})
+    collector.answering.set()
+    wait_for("its trace is exported", lambda: collector.spans(traceId=trace))
+    assert server.metrics()["bixi_traces_dropped_total"] > 0
 
 
 @pytest.mark.long

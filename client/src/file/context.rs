@@ -9,6 +9,7 @@ use platform::Platform;
 use tokio::sync::Semaphore;
 
 use super::fragments::Fragments;
+use super::read_ahead::ReadAheadBudget;
 use super::refused::RefusedChanges;
 use super::stalls::Stalls;
 use crate::blob::Blobs;
@@ -28,6 +29,7 @@ pub(super) struct Context {
     /// One permit for each dirty byte.
     pub dirty_budget: Arc<Semaphore>,
     pub uploads: Semaphore,
+    pub read_ahead: ReadAheadBudget,
     /// The pool's free bytes as last reported, minus what this mount has written since.
     pub free_bytes: Cell<u64>,
     /// A snapshot waits for the mounts to flush, so nothing is buffered.
@@ -41,13 +43,14 @@ pub(super) struct Context {
 }
 
 impl Context {
-    pub fn new(tree: TreeClient, blobs: Blobs, stalls: Option<Stalls>) -> Context {
+    pub fn new(tree: TreeClient, blobs: Blobs, stalls: Option<Stalls>, read_ahead: ReadAheadBudget) -> Context {
         Context {
             write_verifier: Cell::new(tree.meta().platform().random().next_u64()),
             tree,
             blobs,
             dirty_budget: Arc::new(Semaphore::new(DIRTY_BYTES_MAX)),
             uploads: Semaphore::new(UPLOADS_MAX),
+            read_ahead,
             free_bytes: Cell::new(0),
             is_snapshot_pending: Cell::new(false),
             fragments: RefCell::default(),

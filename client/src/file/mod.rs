@@ -19,7 +19,7 @@ mod locks;
 pub mod mount;
 mod open_files;
 mod queue_sender;
-mod read_ahead;
+pub mod read_ahead;
 pub mod references;
 mod refused;
 mod reporter;

@@ -25,7 +25,7 @@ use super::handle::Handle;
 use super::journals::Journals;
 use super::open_files::OpenFiles;
 use super::queue_sender::QueueSender;
-use super::read_ahead::ReadAhead;
+use super::read_ahead::{ReadAhead, ReadAheadBudget};
 use super::reporter::Reporter;
 use super::rescue::{LocalRescue, Rescuer, SharedLocalRescue};
 use super::reservations::{RecallListener, Reservations};
@@ -49,15 +49,20 @@ impl Mount {
     /// Registers the mount. The caller keeps the session alive with heartbeats.
     #[boxed(?Send)]
     pub async fn start(tree: TreeClient, blobs: Blobs) -> Result<Mount> {
-        Mount::register(Context::new(tree, blobs, None)).await
+        Mount::register(Context::new(tree, blobs, None, ReadAheadBudget::of_one_mount())).await
     }
 
     /// Like [`Mount::start`], for a gateway whose clients resend their writes elsewhere when it stalls. A stall
     /// abandons the writes in progress. The caller commits each write before it answers, and runs it in
     /// [`Stalls::unless_stalled`].
     #[boxed(?Send)]
-    pub async fn start_with_stalls(tree: TreeClient, blobs: Blobs, stalls: Stalls) -> Result<Mount> {
-        Mount::register(Context::new(tree, blobs, Some(stalls))).await
+    pub async fn start_with_stalls(
+        tree: TreeClient,
+        blobs: Blobs,
+        stalls: Stalls,
+        read_ahead: ReadAheadBudget,
+    ) -> Result<Mount> {
+        Mount::register(Context::new(tree, blobs, Some(stalls), read_ahead)).await
     }
 
     async fn register(context: Context) -> Result<Mount> {

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::Shared;
 use platform::clock::Instant;
+use platform::fair_budget::{FairBudget, Holder, Portion};
 use platform::tasks::TaskHandle;
 
 use super::context::Context;
@@ -59,6 +60,29 @@ struct Block {
     version: Version,
     unread: u64,
     expires: Instant,
+    _place: Portion,
+}
+
+/// Limits the blocks of all mounts that have a copy of it.
+#[derive(Clone)]
+pub struct ReadAheadBudget {
+    blocks: FairBudget,
+    holder: Holder,
+}
+
+impl ReadAheadBudget {
+    /// For the mounts of a gateway. A tenant gets as much for all its trees as a single mount does.
+    pub fn of_gateway() -> ReadAheadBudget {
+        ReadAheadBudget { blocks: FairBudget::new(2 * BLOCKS_MAX), holder: Holder::Operator }
+    }
+
+    pub fn for_account(&self, holder: Holder) -> ReadAheadBudget {
+        ReadAheadBudget { blocks: self.blocks.clone(), holder }
+    }
+
+    pub(super) fn of_one_mount() -> ReadAheadBudget {
+        ReadAheadBudget { blocks: FairBudget::new(BLOCKS_MAX), holder: Holder::Operator }
+    }
 }
 
 /// The blocks of a mount, by inode and index.
@@ -103,16 +127,21 @@ impl ReadAhead {
 
     fn fetch(&self, context: &Rc<Context>, key: (u64, u64), file: Committed) {
         let mut blocks = self.0.borrow_mut();
-        if blocks.get(&key).map_or(blocks.len() >= BLOCKS_MAX, |block| block.version == version_of(file)) {
+        if blocks.get(&key).is_some_and(|block| block.version == version_of(file)) {
             return;
         }
+        blocks.remove(&key);
+        let Some(_place) = context.read_ahead.blocks.try_take(context.read_ahead.holder, 1) else { return };
         let reader = Rc::clone(context);
         let inode = key.0;
         let start = key.1 * BLOCK;
         let bytes =
             context.platform().tasks().spawn(async move { reader.read(inode, start..start + BLOCK).await }).shared();
         let expires = context.platform().clock().now() + BLOCK_LIFETIME;
-        blocks.insert(key, Block { bytes, version: version_of(file), unread: BLOCK.min(file.size - start), expires });
+        blocks.insert(
+            key,
+            Block { bytes, version: version_of(file), unread: BLOCK.min(file.size - start), expires, _place },
+        );
     }
 
     /// A range inside one block, if that block was fetched.

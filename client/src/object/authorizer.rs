@@ -4,6 +4,7 @@ use std::fmt;
 use std::rc::Rc;
 
 use futures_util::future::LocalBoxFuture;
+use platform::fair_budget::Holder;
 use proto::account::Generations;
 use proto::event::EventOrigin;
 
@@ -14,6 +15,8 @@ use crate::error::ObjectError;
 pub trait Authorizer {
     /// The generations of the bucket's settings and of the account on which the last decision was based.
     fn generations(&self) -> Generations;
+    /// The sender's account.
+    fn holder(&self) -> Holder;
     /// Describes the request for the event notifications that it causes; `None` if the bucket has no notifications.
     fn origin(&self) -> Option<Box<EventOrigin>>;
     /// Judges by the current settings and account; `Denied` if the request is no longer allowed.

@@ -47,6 +47,7 @@ impl Objects {
         let meta = &self.0.meta;
         let partition = partition_of(bucket.id);
         let Some(authorizer) = &bucket.authorization.0 else { return Ok(meta.command(partition, body.clone()).await?) };
+        let _place = meta.place_in_window(authorizer.holder()).await;
         for _ in 0..ATTEMPTS_MAX {
             match meta.command_at(partition, body.clone(), Some(authorizer.generations()), authorizer.origin()).await {
                 Err(MetaError::Refused { refusal: Refusal::OldGeneration, .. }) => authorizer.reauthorize().await?,

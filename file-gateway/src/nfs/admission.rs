@@ -72,11 +72,12 @@ impl Admission {
         squash(&mut caller, export.as_ref().map_or(of_plain_names, |export| export.target.squash()));
         caller.export = export.as_ref().map_or(0, |export| export.listed.row.id);
         let key = Rc::clone(export.as_ref().map_or(&self.key, |export| &export.key));
-        Ok(ServedFile { tree: self.trees.get(id.bucket).await?, export, key, caller, id })
+        let tree = self.trees.get(id.bucket, account_of(export.as_deref())).await?;
+        Ok(ServedFile { tree, export, key, caller, id })
     }
 
     pub fn meter(&self, file: &AdmittedFile) -> HostMeter {
-        let account = file.export.as_ref().map_or(ROOT_ACCOUNT, |export| &export.listed.row.account);
+        let account = account_of(file.export.as_deref());
         self.tenants.meter(
             self.tenants.account(account),
             Resource { kind: ResourceKind::Bucket, name: Arc::clone(&file.bucket_name) },
@@ -96,4 +97,9 @@ impl Admission {
 fn squash(caller: &mut Caller, whom: Squash) {
     let ids = [&mut caller.uid, &mut caller.gid].into_iter().chain(&mut caller.groups);
     ids.filter(|id| whom == Squash::All || whom == Squash::Root && **id == 0).for_each(|id| *id = ANONYMOUS);
+}
+
+/// A tree that is used by its plain name counts for the operator.
+fn account_of(export: Option<&Export>) -> &str {
+    export.map_or(ROOT_ACCOUNT, |export| &export.listed.row.account)
 }

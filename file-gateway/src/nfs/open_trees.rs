@@ -8,12 +8,14 @@ use std::time::Duration;
 
 use client::error::ObjectError;
 use client::file::mount::Mount;
+use client::file::read_ahead::ReadAheadBudget;
 use client::file::stalls::Stalls;
 use client::meta::MetaClient;
 use client::object::Objects;
 use client::object::api::BucketInfo;
 use client::trees::{FOR_EVER, Result, TreeClient};
 use platform::clock::Instant;
+use platform::fair_budget::Holder;
 use platform::worker::{Next, StepResult, Worker};
 use proto::rows::BucketKind;
 use proto::tree::errno::Errno;
@@ -36,6 +38,7 @@ pub(super) struct OpenTrees {
     stalls: Stalls,
     plain_names: PlainNames,
     slow_reads: Rc<SlowReads>,
+    read_ahead: ReadAheadBudget,
     /// By bucket, each with the time of its last use.
     active: RefCell<BTreeMap<BucketId, (Rc<OpenTree>, Instant)>>,
     /// Held while a mount starts or stops: a process may have only one for each bucket.
@@ -48,6 +51,7 @@ impl OpenTrees {
     pub fn new(meta: MetaClient, objects: Objects, stalls: Stalls, plain_names: PlainNames) -> OpenTrees {
         OpenTrees {
             slow_reads: Rc::new(SlowReads::new(meta.platform().clone())),
+            read_ahead: ReadAheadBudget::of_gateway(),
             meta,
             objects,
             stalls,
@@ -93,8 +97,8 @@ impl OpenTrees {
     }
 
     /// Returns the open tree of a bucket, and starts its mount if necessary. The caller must have checked that the
-    /// client may use the bucket.
-    pub async fn get(&self, bucket: BucketId) -> Result<Rc<OpenTree>> {
+    /// client may use the bucket, which belongs to `account`.
+    pub async fn get(&self, bucket: BucketId, account: &str) -> Result<Rc<OpenTree>> {
         if let Some(tree) = self.touch(bucket) {
             return Ok(tree);
         }
@@ -102,11 +106,10 @@ impl OpenTrees {
         if let Some(tree) = self.touch(bucket) {
             return Ok(tree);
         }
-        let mount =
-            Mount::start_with_stalls(self.tree(bucket), self.objects.blobs().clone(), self.stalls.clone()).await?;
-        let listed = self.objects.list_buckets(None).await.unwrap_or_default();
-        let owner = listed.into_iter().find(|one| one.id == bucket).unwrap_or_default().owner;
-        let tree = Rc::new(OpenTree::new(mount, Rc::clone(&self.slow_reads), &owner));
+        let blobs = self.objects.blobs().clone();
+        let read_ahead = self.read_ahead.for_account(Holder::of_account(account));
+        let mount = Mount::start_with_stalls(self.tree(bucket), blobs, self.stalls.clone(), read_ahead).await?;
+        let tree = Rc::new(OpenTree::new(mount, Rc::clone(&self.slow_reads), account));
         self.active.borrow_mut().insert(bucket, (Rc::clone(&tree), self.now()));
         Ok(tree)
     }

@@ -2,15 +2,14 @@
 //! for them if that is still running.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use lru::LruCache;
 use platform::clock::{Clock, Instant};
 use platform::fair_budget::Holder;
+use platform::fair_cache::FairCache;
 use tokio::sync::OnceCell;
 
 /// Beyond this number, the account with the most replies loses its oldest.
@@ -21,7 +20,7 @@ const KEPT_FOR: Duration = Duration::from_secs(120);
 const HASHED_LEN: usize = 1024;
 
 /// Identifies a call. The client's port is left out because it may change with a new connection.
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct CallKey {
     pub client: IpAddr,
     pub xid: u32,
@@ -39,18 +38,12 @@ type Slot = Rc<OnceCell<(Bytes, Instant)>>;
 
 pub(super) struct ReplyCache {
     clock: Clock,
-    slots: RefCell<Slots>,
-}
-
-#[derive(Default)]
-struct Slots {
-    by_holder: BTreeMap<Holder, LruCache<CallKey, Slot>>,
-    count: usize,
+    slots: RefCell<FairCache<(Holder, CallKey), Slot>>,
 }
 
 impl ReplyCache {
     pub fn new(clock: Clock) -> ReplyCache {
-        ReplyCache { clock, slots: RefCell::default() }
+        ReplyCache { clock, slots: RefCell::new(FairCache::new(REPLIES_MAX)) }
     }
 
     /// A run that is abandoned (`None`) leaves no results, so a retransmission runs again.
@@ -66,38 +59,32 @@ impl ReplyCache {
 
     fn slot(&self, holder: Holder, key: CallKey) -> Slot {
         let mut slots = self.slots.borrow_mut();
-        let slot = slots.get_or_insert(holder, key);
-        if slot.get().is_some_and(|(_, finished)| self.clock.now().saturating_since(*finished) > KEPT_FOR) {
-            *slot = Slot::default();
+        let has_expired = |slot: &Slot| {
+            slot.get().is_some_and(|(_, finished)| self.clock.now().saturating_since(*finished) > KEPT_FOR)
+        };
+        if let Some(slot) = slots.get_mut(&(holder, key)).filter(|slot| !has_expired(slot)) {
+            return Rc::clone(slot);
         }
-        Rc::clone(slot)
-    }
-}
-
-impl Slots {
-    fn get_or_insert(&mut self, holder: Holder, key: CallKey) -> &mut Slot {
-        if !self.by_holder.get(&holder).is_some_and(|own| own.contains(&key)) {
-            if self.count < REPLIES_MAX {
-                self.count += 1;
-            } else if let Some(largest) = self.by_holder.values_mut().max_by_key(|own| own.len()) {
-                largest.pop_lru();
-            }
-        }
-        self.by_holder.entry(holder).or_insert_with(LruCache::unbounded).get_or_insert_mut(key, Slot::default)
+        let slot = Slot::default();
+        slots.insert(holder, (holder, key), Rc::clone(&slot));
+        slot
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use platform::sim::{SimOptions, Simulation};
+
     use super::*;
 
     #[test]
     fn a_busy_account_pushes_out_only_its_own_replies() {
         let key = |xid| CallKey { client: [127, 0, 0, 1].into(), xid, procedure: 0, uid: 0, digest: [0; 32] };
-        let mut slots = Slots::default();
-        let modest = Rc::clone(slots.get_or_insert(Holder::Tenant(1), key(0)));
-        (1..=2 * REPLIES_MAX as u32).for_each(|xid| _ = slots.get_or_insert(Holder::Tenant(2), key(xid)));
-        assert!(Rc::ptr_eq(&modest, slots.get_or_insert(Holder::Tenant(1), key(0))));
-        assert_eq!(slots.by_holder.values().map(LruCache::len).sum::<usize>(), REPLIES_MAX);
+        let simulation = Simulation::new(1, SimOptions::default());
+        let cache = ReplyCache::new(simulation.platform().clock().clone());
+        let [modest, busy] = [1, 2].map(|tenant| cache.slot(Holder::Tenant(tenant), key(0)));
+        (1..REPLIES_MAX as u32).for_each(|xid| _ = cache.slot(Holder::Tenant(2), key(xid)));
+        assert!(Rc::ptr_eq(&modest, &cache.slot(Holder::Tenant(1), key(0))));
+        assert!(!Rc::ptr_eq(&busy, &cache.slot(Holder::Tenant(2), key(0))));
     }
 }

@@ -20,6 +20,7 @@ pub mod clock;
 pub mod connection_limiter;
 pub mod disk;
 pub mod fair_budget;
+pub mod fair_cache;
 pub mod fault;
 pub mod hardware;
 pub mod injected;

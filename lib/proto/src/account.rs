@@ -3,6 +3,9 @@
 use prost::Message;
 use prost::bytes::Bytes;
 
+/// A change of an account may add this many bytes and still count as one that adds none. Deactivating a key adds one.
+pub const DEACTIVATION_BYTES: usize = 16;
+
 /// An account that has had IAM entities. Other accounts have no row, and generation 0.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct AccountRow {

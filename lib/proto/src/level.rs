@@ -45,10 +45,11 @@
 //! | 37 | the clones of each bucket, the KMS keys that it has used, and retired KMS keys have indexes; the blobs of huge files are released by pages |
 //! | 38 | a move gives up bytes that no shard has; a volume's records repeat the ranges of the one before, and its index knows doubtful ranges; a directory's small files have second copies; the leader stores the progress of periodic checks, and marks expanded chunks |
 //! | 39 | edits name the tags and grants that they were judged on; names of those who sign in are bound; a drill has its own count of each quota; accounts have shares of event queues and streams; an undone transfer of a volume frees its chunks |
+//! | 40 | restores of cold data are queued by account; a session goes on after any number of commands that never reached the log |
 
 pub const FIRST: u64 = 1;
 /// The level of this version.
-pub const CURRENT: u64 = 39;
+pub const CURRENT: u64 = 40;
 /// From this level on chunks are transcoded, redundancy can be changed and buckets go to the trash.
 pub const TRANSCODE: u64 = 2;
 /// From this level on there are volumes.
@@ -218,5 +219,9 @@ pub const SHARED_QUEUES: u64 = 39;
 pub const SITE_SETTINGS: u64 = 39;
 /// From this level on a standby frees the chunks of a volume's transfer when it undoes that.
 pub const UNDONE_VOLUMES_FREED: u64 = 39;
+/// From this level on each account has a queue of its own for restores of cold data.
+pub const RESTORES_BY_ACCOUNT: u64 = 40;
+/// From this level on a session goes on after any number of commands that never reached the log.
+pub const SKIPPED_SEQUENCES: u64 = 40;
 /// The feature level that is assumed for a mount which does not report one. Only one release had such mounts.
 pub const OF_FIRST_MOUNTS: u64 = 12;

@@ -126,7 +126,7 @@ fn once(txn: &mut Txn<'_>, env: &Env, command: &Command) -> Applied<Box<Outcome>
     if command.sequence <= session.floor {
         return refuse(Refusal::BelowFloor, "the outcome was acknowledged already");
     }
-    if command.sequence > session.floor + OUTSTANDING_MAX {
+    if command.sequence > session.floor + OUTSTANDING_MAX && !follows_refused_commands(txn, command)? {
         return refuse(Refusal::TooManyOutstanding, "more than 1024 commands outstanding");
     }
     let body_hash = body_hash(command);
@@ -142,7 +142,7 @@ fn once(txn: &mut Txn<'_>, env: &Env, command: &Command) -> Applied<Box<Outcome>
         return Err(Refusal::NeverApplied.into());
     }
     if command.floor > session.floor && command.floor < command.sequence {
-        for sequence in session.floor + 1..=command.floor {
+        for sequence in session.floor + 1..=command.floor.min(session.floor + OUTSTANDING_MAX) {
             txn.delete(keys::outcome(Partition(0), env.session, sequence));
         }
         session.floor = command.floor;
@@ -155,6 +155,14 @@ fn once(txn: &mut Txn<'_>, env: &Env, command: &Command) -> Applied<Box<Outcome>
         txn.put_new(outcome_key, &OutcomeRow { body_hash, outcome: Bytes::from(proto::encode(&*outcome)) });
     }
     Ok(outcome)
+}
+
+/// Whether the command is within the limit by its own floor. The stored floor falls behind that one while the leader refuses a
+/// session's commands before they reach the log, as it does on a full disk.
+fn follows_refused_commands(txn: &Txn<'_>, command: &Command) -> Result<bool, StoreFault> {
+    let level = txn.get::<ClusterRow>(&keys::cluster())?.map_or(0, |cluster| cluster.feature_level);
+    let outstanding = command.sequence.saturating_sub(command.floor);
+    Ok(level >= proto::level::SKIPPED_SEQUENCES && (1..=OUTSTANDING_MAX).contains(&outstanding))
 }
 
 /// Carries a command out whole or not at all. It is refused if it changes what a mount may still have in its cache.

@@ -174,6 +174,23 @@ fn retried_command_returns_the_first_outcome_and_happens_once() {
 }
 
 #[test]
+fn session_goes_on_after_any_number_of_commands_that_never_reached_the_log() {
+    let since = proto::level::SKIPPED_SEQUENCES;
+    for (level, refusal) in [(since - 1, Some(Refusal::TooManyOutstanding)), (since, None)] {
+        let mut world = World::of_level(level);
+        world.bucket();
+        let create = |floor: u64, sequence: u64| {
+            let body = CreateBucket { name: "later".into(), owner: "u".into(), ..CreateBucket::default() };
+            let body = Some(Body::CreateBucket(body));
+            world.run(&Command { session: world.session, sequence, floor, partition: 1, body, ..Command::default() })
+        };
+        let far = 1 << 40;
+        assert_eq!(create(far - 1025, far).refusal(), Some(Refusal::TooManyOutstanding));
+        assert_eq!([(); 2].map(|()| create(far - 1, far).refusal()), [refusal; 2]);
+    }
+}
+
+#[test]
 fn only_the_first_of_two_creators_wins() {
     let mut world = World::new();
     let bucket = world.bucket();

@@ -63,7 +63,9 @@ impl Queue {
     }
 
     pub fn key(self, entry: TierEntry) -> Vec<u8> {
-        keys::remotes::of_tier(self.table(), entry.place.remote(), &[entry.partition.into(), entry.blob])
+        let numbers = [entry.account, entry.partition.into(), entry.blob];
+        let has_account = matches!(self, Queue::Restore) && entry.account != 0;
+        keys::remotes::of_tier(self.table(), entry.place.remote(), if has_account { &numbers } else { &numbers[1..] })
     }
 
     fn amount(self, tier: &mut TierRow) -> &mut Amount {
@@ -113,7 +115,7 @@ pub(super) fn place_blob(
     let wanted = class::remote(cluster, class);
     let key = keys::blob(partition, id);
     let Some(blob) = txn.get::<BlobRow>(&key)? else { return Ok(()) };
-    let entry = |place| TierEntry { partition: partition.0.into(), blob: id.0, place };
+    let entry = |place| TierEntry { partition: partition.0.into(), blob: id.0, place, account: 0 };
     // It may still wait for the remote of a warmer class.
     for other in cluster.remote_classes.iter().filter(|other| other.class < class && Some(other.remote) != wanted) {
         Queue::Move.remove(txn, entry(RemotePlace { remote: other.remote, ..RemotePlace::default() }))?;

@@ -21,6 +21,7 @@ mod inventory;
 pub mod keyring;
 mod lock_queues;
 mod maintenance;
+mod metadata_shares;
 mod parts;
 mod periodic_checks;
 pub mod placement;

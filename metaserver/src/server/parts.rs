@@ -3,15 +3,19 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
+use types::ids::BucketId;
+
 use super::allocator::Allocator;
 use super::backups::Backups;
 use super::context::Context;
 use super::inventory::InventoryChecker;
+use super::metadata_shares::MetadataShares;
 use super::scan::ChunkScan;
 use super::scheduler::Scheduler;
 use super::scheduler::repairs::Repairs;
 use super::seal::Sealer;
 use super::transition_queue::TransitionQueue;
+use crate::store::StoreFault;
 
 /// Handles to the shared parts. Each part keeps its own fields private.
 pub(crate) struct Parts {
@@ -26,6 +30,7 @@ pub(crate) struct Parts {
     pub transitions: Rc<TransitionQueue>,
     /// The metadata disk is nearly full, so commands that grow the state are refused. Set by `maintenance::reserve`.
     pub is_full: Rc<Cell<bool>>,
+    pub shares: Rc<MetadataShares>,
 }
 
 impl Parts {
@@ -49,6 +54,12 @@ impl Parts {
             inventory,
             transitions: Rc::default(),
             is_full: Rc::default(),
+            shares: Rc::default(),
         }
+    }
+
+    /// Whether the metadata's disk takes new content for this bucket.
+    pub(crate) fn has_room_for(&self, bucket: BucketId) -> Result<bool, StoreFault> {
+        Ok(!self.is_full.get() && !self.shares.is_owner_beyond(self.context.replica.store(), bucket)?)
     }
 }

@@ -4,7 +4,7 @@
 //! and those of one tree run one at a time. Each is a task, which finishes even if its client disconnects.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 
 use client::exports::ExportClient;
@@ -12,6 +12,8 @@ use client::file::mount::Mount;
 use client::meta::{MetaClient, MetaError};
 use client::object::Objects;
 use client::trees::TreeClient;
+use platform::fair_budget::Holder;
+use platform::fair_cache::FairCache;
 use proto::export::{ListedExport, Selection};
 use proto::tree::change::Dentry;
 use proto::tree::errno::Errno;
@@ -26,17 +28,16 @@ use crate::membership::heartbeat::Heartbeat;
 /// How long a step of a restore waits for a leader.
 const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
 
-/// Ended restores whose results are kept for their clients to fetch.
+/// Restores whose results are kept for their clients to fetch.
 const RESULTS_MAX: usize = 1024;
 
-#[derive(Default)]
 pub struct TreeRestorer {
     /// Opened on first use.
     session: OnceCell<(MetaClient, Objects)>,
     /// A lock for each bucket, which makes its restores run one at a time.
     turns: RefCell<BTreeMap<BucketId, Weak<Mutex<()>>>>,
-    /// The restores to which a client has given an id, oldest first.
-    named: RefCell<VecDeque<NamedRestore>>,
+    /// The restores to which a client has given an id, by bucket and id.
+    named: RefCell<FairCache<(BucketId, u64), RunningRestore>>,
 }
 
 /// Makes `to` a copy of `source`, an inode in a snapshot.
@@ -51,10 +52,14 @@ pub struct Restore {
 #[derive(Clone)]
 pub struct RunningRestore(watch::Receiver<Option<Result<(), Errno>>>);
 
-struct NamedRestore {
-    bucket: BucketId,
-    id: u64,
-    running: RunningRestore,
+impl Default for TreeRestorer {
+    fn default() -> TreeRestorer {
+        TreeRestorer {
+            session: OnceCell::new(),
+            turns: RefCell::default(),
+            named: RefCell::new(FairCache::new(RESULTS_MAX)),
+        }
+    }
 }
 
 impl RunningRestore {
@@ -62,17 +67,14 @@ impl RunningRestore {
     pub async fn end(mut self) -> Result<(), Errno> {
         self.0.wait_for(Option::is_some).await.ok().and_then(|result| *result).unwrap_or(Err(Errno::Io))
     }
-
-    fn has_ended(&self) -> bool {
-        self.0.borrow().is_some()
-    }
 }
 
 impl TreeRestorer {
-    /// Starts a restore. If it has an `id`, [`TreeRestorer::find`] can find it later.
+    /// Starts a restore in a tree of the account `holder`. If it has an `id`, [`TreeRestorer::find`] can find it later.
     pub fn start(
         self: &Rc<Self>,
         tree: &TreeClient,
+        holder: Holder,
         replicas: usize,
         restore: Restore,
         id: Option<u64>,
@@ -83,18 +85,14 @@ impl TreeRestorer {
         let running = RunningRestore(running);
         let work = async move { _ = result.send_replace(Some(restorer.restore(&target, replicas, restore).await)) };
         tree.meta().platform().tasks().spawn(work).detach();
-        let mut named = self.named.borrow_mut();
-        named.extend(id.map(|id| NamedRestore { bucket: tree.bucket(), id, running: running.clone() }));
-        if named.len() > RESULTS_MAX
-            && let Some(oldest) = named.iter().position(|one| one.running.has_ended())
-        {
-            named.remove(oldest);
+        if let Some(id) = id {
+            self.named.borrow_mut().insert(holder, (tree.bucket(), id), running.clone());
         }
         running
     }
 
     pub fn find(&self, bucket: BucketId, id: u64) -> Option<RunningRestore> {
-        self.named.borrow().iter().find(|one| (one.bucket, one.id) == (bucket, id)).map(|one| one.running.clone())
+        self.named.borrow_mut().get_mut(&(bucket, id)).cloned()
     }
 
     /// Runs one restore. The future must not be dropped early, or its mount would stay registered.

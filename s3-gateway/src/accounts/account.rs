@@ -17,6 +17,8 @@ pub struct Account {
     pub id: AccountId,
     /// Its name and generation. The name is empty until the first entity is stored.
     pub row: AccountRow,
+    /// The length of its stored documents. Edits do not change it until they are stored.
+    pub len_bytes: usize,
     by_name: BTreeMap<String, Rc<Entity>>,
     by_id: BTreeMap<String, Rc<Entity>>,
     by_access_key: BTreeMap<String, Rc<Entity>>,
@@ -27,7 +29,8 @@ impl Account {
     /// Reads stored rows. One that is damaged fails the whole account, because it may have held a Deny.
     pub fn load(id: AccountId, page: AccountPage, builtin: Rc<[Rc<Entity>]>) -> Result<Account, serde_json::Error> {
         let (by_name, by_id, by_access_key) = Default::default();
-        let mut account = Account { id, row: page.row, by_name, by_id, by_access_key, builtin };
+        let len_bytes = page.entities.iter().map(|entry| entry.document.len()).sum();
+        let mut account = Account { id, row: page.row, len_bytes, by_name, by_id, by_access_key, builtin };
         for entry in page.entities {
             account.put(serde_json::from_slice(&entry.document)?);
         }
@@ -93,10 +96,7 @@ impl Account {
         };
         let written =
             self.by_name.iter().filter(|(name, new)| !old.by_name.get(*name).is_some_and(|old| Rc::ptr_eq(old, new)));
-        let written = written.map(|(name, entity)| EntityEntry {
-            name: name.clone(),
-            document: serde_json::to_vec(&**entity).expect("an entity is JSON").into(),
-        });
+        let written = written.map(|(name, entity)| EntityEntry { name: name.clone(), document: document_of(entity) });
         let deleted = only_in(&old.by_name, &self.by_name).into_iter();
         ChangeAccount {
             account: self.id.0,
@@ -105,6 +105,13 @@ impl Account {
             added_keys: only_in(&self.by_access_key, &old.by_access_key),
             removed_keys: only_in(&old.by_access_key, &self.by_access_key),
         }
+    }
+
+    /// The length that its stored documents have after a change.
+    pub fn len_after(&self, change: &ChangeAccount) -> usize {
+        let old_len = |entry: &EntityEntry| self.by_name.get(&entry.name).map_or(0, |old| document_of(old).len());
+        let added: usize = change.entities.iter().map(|entry| entry.document.len()).sum();
+        (self.len_bytes + added).saturating_sub(change.entities.iter().map(old_len).sum())
     }
 
     /// The version in force of a managed policy. One that is missing denies everything.
@@ -139,4 +146,8 @@ impl Account {
             ..self.identity_of(role)
         }
     }
+}
+
+fn document_of(entity: &Entity) -> Bytes {
+    serde_json::to_vec(entity).expect("an entity is JSON").into()
 }

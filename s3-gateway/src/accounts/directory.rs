@@ -20,10 +20,12 @@ use platform::shared::Shared;
 use policy::decision::CallerPolicies;
 use policy::policy::PolicyKind;
 use policy::principal::AccountId;
+use proto::account::DEACTIVATION_BYTES;
 use s3_client::dates;
 
 use super::account::Account;
 use super::builtin;
+use super::cache::{ACCOUNT_BYTES_MAX, AccountCache, CachedAccount};
 use super::entity::Entity;
 use super::sender::{Credential, Identity};
 use super::token::{Subject, Token};
@@ -36,20 +38,12 @@ const ENTRIES_MAX: NonZeroUsize = NonZeroUsize::new(4_096).unwrap();
 
 type Lookup<T> = Result<T, ObjectError>;
 
-#[derive(Clone)]
-struct CachedAccount {
-    account: Rc<Account>,
-    read_at: Instant,
-    /// The value of [`Objects::change_count`] just before the account was read.
-    change_count: u64,
-}
-
 /// One gateway's view of accounts and keys.
 pub struct Directory {
     objects: Objects,
     clock: Clock,
     builtin: Rc<[Rc<Entity>]>,
-    accounts: RefCell<LruCache<AccountId, CachedAccount>>,
+    accounts: AccountCache,
     /// The account of an IAM key, and when its use was last recorded.
     iam_keys: RefCell<LruCache<String, (AccountId, Option<Instant>)>>,
     /// Opened tokens by their text, each with its access key id.
@@ -64,7 +58,7 @@ impl Directory {
             objects: objects.clone(),
             clock: clock.clone(),
             builtin: builtin::policies(),
-            accounts: RefCell::new(LruCache::new(ENTRIES_MAX)),
+            accounts: AccountCache::new(),
             iam_keys: RefCell::new(LruCache::new(ENTRIES_MAX)),
             tokens: RefCell::new(LruCache::new(ENTRIES_MAX)),
             used_account_keys: Shared::default(),
@@ -125,7 +119,11 @@ impl Directory {
 
     /// Returns the account's current state, which includes every acknowledged change.
     pub async fn current_account(&self, id: AccountId) -> Lookup<Rc<Account>> {
-        let cached = self.accounts.borrow_mut().get(&id).map(|cached| cached.account.clone());
+        Box::pin(self.accounts.share_read(id, self.read_account(id))).await
+    }
+
+    async fn read_account(&self, id: AccountId) -> Lookup<Rc<Account>> {
+        let cached = self.accounts.get(id).map(|cached| cached.account);
         let change_count = self.objects.accounts().change_count();
         let page =
             self.objects.accounts().account(id.0, cached.as_ref().map_or(0, |account| account.row.generation)).await?;
@@ -138,12 +136,18 @@ impl Directory {
         Ok(account)
     }
 
-    /// Stores an edited copy of `old`.
-    pub async fn store(&self, old: &Account, mut new: Account) -> Lookup<AccountChange> {
+    /// Stores an edited copy of `old`. It fails with `LimitExceeded` if that makes the account too large.
+    pub async fn store(&self, old: &Account, mut new: Account) -> S3Result<AccountChange> {
+        let change = new.change_from(old);
+        new.len_bytes = old.len_after(&change);
+        if new.len_bytes > ACCOUNT_BYTES_MAX && new.len_bytes > old.len_bytes + DEACTIVATION_BYTES {
+            let why = format!("Cannot exceed quota for the bytes of all entities of an account: {ACCOUNT_BYTES_MAX}");
+            return Err(S3Error::new(Code::LimitExceeded, why));
+        }
         // Storing this change raises the count, so the next lookup also sees what other reactors have changed
         // meanwhile.
         let change_count = self.objects.accounts().change_count();
-        let outcome = self.objects.accounts().change_account(new.change_from(old)).await?;
+        let outcome = self.objects.accounts().change_account(change).await?;
         if outcome == AccountChange::Done {
             new.row.generation += 1;
             self.remember(Rc::new(new), change_count);
@@ -152,15 +156,12 @@ impl Directory {
     }
 
     fn remember(&self, account: Rc<Account>, change_count: u64) {
-        let mut accounts = self.accounts.borrow_mut();
-        if accounts.peek(&account.id).is_none_or(|known| known.account.row.generation <= account.row.generation) {
-            accounts.put(account.id, CachedAccount { account, read_at: self.clock.now(), change_count });
-        }
+        self.accounts.remember(CachedAccount { account, read_at: self.clock.now(), change_count });
     }
 
     /// Looks in the cached account, and in the current one if that finds nothing.
     async fn find<T>(&self, id: AccountId, look: impl Fn(&Account) -> Option<T>) -> Lookup<Option<T>> {
-        let cached = self.accounts.borrow_mut().get(&id).cloned();
+        let cached = self.accounts.get(id);
         let recent = cached.filter(|cached| {
             cached.change_count == self.objects.accounts().change_count()
                 && self.clock.now().saturating_since(cached.read_at) < CACHED

@@ -7,6 +7,7 @@ pub mod sender;
 
 pub mod account;
 pub mod builtin;
+pub mod cache;
 pub mod entity;
 pub mod issuers;
 pub mod jwt;

@@ -14,6 +14,7 @@ use client::object::metadata::ObjectMeta;
 use client::object::version_id;
 use futures_util::future::LocalBoxFuture;
 use http::request::Parts;
+use platform::fair_budget::Holder;
 use policy::principal::{AccountId, Caller};
 use proto::account::Generations;
 use proto::bucket::SettingKind;
@@ -201,6 +202,10 @@ impl Authorizer for RequestAuthorizer {
             account: identity.generation.and(identity.caller.account()).map_or(0, |account| account.0),
             of_account: identity.generation.unwrap_or(0),
         }
+    }
+
+    fn holder(&self) -> Holder {
+        Holder::of_account(&self.identity.borrow().user)
     }
 
     fn origin(&self) -> Option<Box<EventOrigin>> {

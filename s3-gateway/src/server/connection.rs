@@ -169,7 +169,7 @@ pub async fn answer(
     }
     let mut reply = outcome.reply;
     tracked.record = outcome.record;
-    tracked.outcome(outcome.operation, reply.status.as_u16(), outcome.access_key);
+    tracked.outcome(outcome.operation, reply.status.as_u16(), outcome.access_key, meter.holder());
     if is_head {
         reply.body = ReplyBody::Empty;
     }

@@ -18,6 +18,7 @@ use std::time::Duration;
 use http::Request;
 use platform::clock::Instant;
 use platform::connection_limiter::Permit;
+use platform::fair_budget::Holder;
 use platform::net::Stream;
 use telemetry::trace::span::RequestSpan;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -180,6 +181,7 @@ struct Outcome {
     operation: &'static str,
     status: u16,
     access_key: Option<String>,
+    holder: Holder,
 }
 
 impl Tracked {
@@ -195,7 +197,12 @@ impl Tracked {
             request: id,
             line: tracing::enabled!(target: ACCESS, tracing::Level::INFO)
                 .then(|| format!("{} {}", request.method(), without_secrets(request.uri()))),
-            outcome: RefCell::new(Outcome { operation: "Unknown", status: 0, access_key: None }),
+            outcome: RefCell::new(Outcome {
+                operation: "Unknown",
+                status: 0,
+                access_key: None,
+                holder: Holder::Unknown,
+            }),
             sent_bytes: Cell::new(0),
             span: gateway.config.traces.as_ref().and_then(|sink| sink.begin(&gateway.platform, id, request)),
             record: None,
@@ -206,8 +213,8 @@ impl Tracked {
         self.request
     }
 
-    pub fn outcome(&self, operation: &'static str, status: u16, access_key: Option<String>) {
-        *self.outcome.borrow_mut() = Outcome { operation, status, access_key };
+    pub fn outcome(&self, operation: &'static str, status: u16, access_key: Option<String>, holder: Holder) {
+        *self.outcome.borrow_mut() = Outcome { operation, status, access_key, holder };
     }
 
     /// Body bytes were handed to the connection.
@@ -237,7 +244,7 @@ impl Drop for Tracked {
             tracing::warn!(%request, operation, status, took_ms, "slow request");
         }
         if let Some((sink, span)) = self.gateway.config.traces.as_ref().zip(self.span.take()) {
-            sink.end(&self.gateway.platform, span, operation, status);
+            sink.end(&self.gateway.platform, outcome.holder, span, operation, status);
         }
         if let Some(record) = &self.record {
             let Gateway { objects, access_log, host_id, .. } = &*self.gateway;

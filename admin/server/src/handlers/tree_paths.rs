@@ -10,6 +10,7 @@ use admin_api::tree_paths::{
 };
 use i18n::sentence;
 use node::gateways::tree_restore::Restore;
+use platform::fair_budget::Holder;
 use proto::tree::change::{Action, Dentry, SetQuota};
 use proto::tree::errno::Errno;
 use proto::tree::query::Question;
@@ -75,7 +76,8 @@ impl Handle<RestoreTreePath> for AdminCall {
                 if dry_run {
                     return Ok(RestoredTreePath { tree: tree.totals().await?, done: false });
                 }
-                self.restorer.start(&tree.client, self.parts.metadata_copies, restore, id)
+                let holder = Holder::of_account(&tree.bucket.owner);
+                self.restorer.start(&tree.client, holder, self.parts.metadata_copies, restore, id)
             }
         };
         let result = match id {

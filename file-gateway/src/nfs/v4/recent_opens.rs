@@ -4,18 +4,18 @@
 //! forgotten stays valid, and its next one gets a new stateid. Its locks then end only when the client releases them.
 
 use std::cell::{Cell, RefCell};
-use std::num::NonZeroUsize;
 
-use lru::LruCache;
+use platform::fair_budget::Holder;
+use platform::fair_cache::FairCache;
 
 use super::session::SessionId;
 use super::stateid::{StateOwner, Stateid};
 use super::status::{Result, Status};
 
-const REMEMBERED_MAX: NonZeroUsize = NonZeroUsize::new(1 << 16).unwrap();
+const REMEMBERED_MAX: usize = 1 << 16;
 const LOCK_OWNERS_OF_OPEN_MAX: usize = 16;
 
-type ByOwner<T> = RefCell<LruCache<(SessionId, StateOwner), T>>;
+type ByOwner<T> = RefCell<FairCache<(SessionId, StateOwner), T>>;
 
 pub(super) struct RecentOpens {
     opens: ByOwner<KnownOpen>,
@@ -32,13 +32,13 @@ struct KnownOpen {
 impl RecentOpens {
     pub fn new(first_epoch: u16) -> RecentOpens {
         RecentOpens {
-            opens: RefCell::new(LruCache::new(REMEMBERED_MAX)),
-            lock_holders: RefCell::new(LruCache::new(REMEMBERED_MAX)),
+            opens: RefCell::new(FairCache::new(REMEMBERED_MAX)),
+            lock_holders: RefCell::new(FairCache::new(REMEMBERED_MAX)),
             epoch: Cell::new(first_epoch),
         }
     }
 
-    pub fn open(&self, session: SessionId, owner: StateOwner) -> Stateid {
+    pub fn open(&self, holder: Holder, session: SessionId, owner: StateOwner) -> Stateid {
         let mut opens = self.opens.borrow_mut();
         if let Some(known) = opens.get_mut(&(session, owner)) {
             known.last = known.last.next();
@@ -46,24 +46,26 @@ impl RecentOpens {
         }
         self.epoch.update(|epoch| epoch.wrapping_add(1));
         let last = Stateid::of_open(session.client, owner, self.epoch.get());
-        opens.put((session, owner), KnownOpen { last, lock_owners: Vec::new() });
+        opens.insert(holder, (session, owner), KnownOpen { last, lock_owners: Vec::new() });
         last
     }
 
-    pub fn downgrade(&self, session: SessionId, stateid: Stateid) -> Result<Stateid> {
-        Ok(if self.is_last(session, stateid)? { self.open(session, stateid.owner()) } else { stateid.next() })
+    pub fn downgrade(&self, holder: Holder, session: SessionId, stateid: Stateid) -> Result<Stateid> {
+        Ok(if self.is_last(session, stateid)? { self.open(holder, session, stateid.owner()) } else { stateid.next() })
     }
 
     /// Returns the owners that still hold locks under this open.
     pub fn close(&self, session: SessionId, stateid: Stateid) -> Result<Vec<StateOwner>> {
-        let closed =
-            self.is_last(session, stateid)?.then(|| self.opens.borrow_mut().pop(&(session, stateid.owner()))).flatten();
+        let closed = self
+            .is_last(session, stateid)?
+            .then(|| self.opens.borrow_mut().remove(&(session, stateid.owner())))
+            .flatten();
         let owners = closed.into_iter().flat_map(|open| open.lock_owners);
         Ok(owners.filter(|owner| self.open_of(session, *owner) == Some(stateid.owner())).collect())
     }
 
-    pub fn note_first_lock(&self, session: SessionId, open: StateOwner, owner: StateOwner) {
-        self.lock_holders.borrow_mut().put((session, owner), open);
+    pub fn note_first_lock(&self, holder: Holder, session: SessionId, open: StateOwner, owner: StateOwner) {
+        self.lock_holders.borrow_mut().insert(holder, (session, owner), open);
         if let Some(KnownOpen { lock_owners, .. }) = self.opens.borrow_mut().get_mut(&(session, open)) {
             lock_owners.retain(|other| *other != owner && self.open_of(session, *other) == Some(open));
             lock_owners.truncate(LOCK_OWNERS_OF_OPEN_MAX - 1);
@@ -72,7 +74,7 @@ impl RecentOpens {
     }
 
     pub fn note_last_release(&self, session: SessionId, owner: StateOwner) {
-        self.lock_holders.borrow_mut().pop(&(session, owner));
+        self.lock_holders.borrow_mut().remove(&(session, owner));
     }
 
     /// The open under which an owner is known to hold locks.
@@ -86,5 +88,25 @@ impl RecentOpens {
             Some(known) if (1..known.last.sequence).contains(&stateid.sequence) => Err(Status::OLD_STATEID),
             known => Ok(known.is_some()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Holder, REMEMBERED_MAX, RecentOpens, SessionId, StateOwner};
+
+    #[test]
+    fn a_busy_account_pushes_out_only_its_own_opens() {
+        let opens = RecentOpens::new(0);
+        let open_and_lock = |tenant: u64, owner: u64| {
+            let session = SessionId { client: tenant, nonce: 0 };
+            let stateid = opens.open(Holder::Tenant(tenant), session, StateOwner(owner));
+            opens.note_first_lock(Holder::Tenant(tenant), session, stateid.owner(), StateOwner(owner));
+            (session, stateid)
+        };
+        let first = [1, 2].map(|tenant| open_and_lock(tenant, 0));
+        (1..REMEMBERED_MAX as u64).for_each(|owner| _ = open_and_lock(2, owner));
+        let released = first.map(|(session, stateid)| opens.close(session, stateid).ok().map(|owners| owners.len()));
+        assert_eq!(released, [Some(1), Some(0)]);
     }
 }

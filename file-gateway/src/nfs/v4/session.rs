@@ -17,7 +17,7 @@ const MESSAGE_LEN_MIN: u32 = 512;
 /// Half of the slots may wait for locks.
 const WAITERS_DIVISOR: usize = 2;
 
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct SessionId {
     pub client: u64,
     pub nonce: u64,

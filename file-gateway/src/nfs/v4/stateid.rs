@@ -32,7 +32,7 @@ pub(super) enum StateKind {
 }
 
 /// An owner of opens or locks, for one file.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(super) struct StateOwner(pub u64);
 
 impl StateOwner {

@@ -74,6 +74,16 @@ pub struct TierEntry {
     /// Its name is 0 while it waits to be moved.
     #[prost(message, required, tag = "3")]
     pub place: RemotePlace,
+    /// Only in the queue of restores: the account that waits for it, as `keys::account_hash`. It is 0 below feature level 40.
+    #[prost(fixed64, tag = "4")]
+    pub account: u64,
+}
+
+impl TierEntry {
+    /// The first number in its key in the queue of restores. The entries of one lane are restored in order, and the lanes side by side.
+    pub fn restore_lane(self) -> u64 {
+        if self.account == 0 { self.partition.into() } else { self.account }
+    }
 }
 
 /// A name whose objects are to be deleted.

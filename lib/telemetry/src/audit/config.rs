@@ -17,6 +17,9 @@ pub struct AuditConfig {
     pub file_bytes: u64,
     /// Files to keep; the oldest are deleted. 0 keeps all. Default 256.
     pub files_max: usize,
+    /// How much of the deleted files is kept in `older/`, where the account with the most records loses its oldest. 0 keeps nothing.
+    /// Default: an eighth of `file_bytes` times `files_max`.
+    pub older_bytes: Option<u64>,
     /// Divides the root user's admin rights. Default: none, root has them all.
     pub roles: Option<Roles>,
     /// Where the records go. Clones of these settings share it.
@@ -47,11 +50,22 @@ pub enum Role {
 
 impl Default for AuditConfig {
     fn default() -> AuditConfig {
-        AuditConfig { dir: None, file_bytes: 16 << 20, files_max: 256, roles: None, trail: Arc::default() }
+        AuditConfig {
+            dir: None,
+            file_bytes: 16 << 20,
+            files_max: 256,
+            older_bytes: None,
+            roles: None,
+            trail: Arc::default(),
+        }
     }
 }
 
 impl AuditConfig {
+    pub fn older_bytes(&self) -> u64 {
+        self.older_bytes.unwrap_or(self.file_bytes.saturating_mul(self.files_max as u64) / 8)
+    }
+
     /// Says what is wrong with the values.
     pub fn check(&self) -> Result<(), String> {
         if !(4096..=1 << 30).contains(&self.file_bytes) {

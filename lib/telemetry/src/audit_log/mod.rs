@@ -8,6 +8,7 @@
 pub mod chain;
 pub mod files;
 pub mod list;
+mod older;
 pub mod readers;
 pub mod verify;
 pub mod writer;
@@ -19,6 +20,7 @@ use admin_api::audit::AuditRecord;
 use platform::Platform;
 use platform::worker::{Next, Problem, StepResult, Worker};
 
+use self::older::OlderRecords;
 use self::writer::LogWriter;
 use crate::audit::config::AuditConfig;
 use crate::audit::trail::Trail;
@@ -38,6 +40,7 @@ pub fn start(platform: &Platform, config: &AuditConfig) -> Result<(), String> {
     trail.enable();
     record_event(platform, &trail, "server:Start");
     platform.spawn_worker(AuditWorker { platform: platform.clone(), trail, log, batch: Vec::new(), error: None });
+    platform.spawn_worker(OlderRecords::new(platform, dir, config.older_bytes()));
     Ok(())
 }
 

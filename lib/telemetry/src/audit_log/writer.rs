@@ -12,6 +12,7 @@ use admin_api::audit::AuditRecord;
 
 use super::chain::{Anchor, ChainLink};
 use super::files::{HEAD, LogHead, lines, segment_path, segments};
+use super::older;
 use crate::audit::config::AuditConfig;
 
 /// The one writer of a directory. All its calls block.
@@ -77,7 +78,7 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Deletes the oldest files and begins a new one. The head is flushed first, so recovery reads one file only.
+    /// Retires the oldest files and begins a new one. The head is flushed first, so recovery reads one file only.
     fn rotate(&mut self) -> io::Result<()> {
         let next = self.head.last.sequence + 1;
         let mut all = segments(&self.dir)?;
@@ -89,7 +90,7 @@ impl LogWriter {
         }
         self.head.write(&self.head_file)?;
         self.head_file.sync_data()?;
-        all[..excess].iter().try_for_each(|first| std::fs::remove_file(segment_path(&self.dir, *first)))?;
+        all[..excess].iter().try_for_each(|first| older::retire(&self.dir, *first, self.config.older_bytes()))?;
         self.file = open_segment(&self.dir, next)?;
         Ok(())
     }

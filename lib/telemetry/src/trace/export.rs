@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use platform::Platform;
 use platform::clock::Instant;
+use platform::fair_budget::{FairBudget, Portion};
 use platform::tls::ClientTls;
 use platform::worker::{Next, Problem, StepResult, Worker};
 use s3_client::egress::{Egress, EgressError, Url};
@@ -38,8 +39,8 @@ pub fn start(platform: &Platform, endpoint: &str, one_in: NonZeroU64, tls: Optio
     let url = traces_url(endpoint).ok()?;
     // The operator chose this host. Allowing it here does not open it to URLs that users choose.
     let egress = Egress::new(platform, vec![url.host().to_owned()], tls);
-    let (queue, spans) = mpsc::channel(QUEUE_MAX);
-    let sink = TraceSink { queue, one_in, dropped: Default::default() };
+    let (queue, spans) = mpsc::unbounded_channel();
+    let sink = TraceSink { queue, places: FairBudget::new(QUEUE_MAX), one_in, dropped: Default::default() };
     platform.spawn_worker(Exporter {
         platform: platform.clone(),
         egress,
@@ -55,7 +56,7 @@ struct Exporter {
     platform: Platform,
     egress: Egress,
     url: Url,
-    spans: mpsc::Receiver<Box<RequestSpan>>,
+    spans: mpsc::UnboundedReceiver<(Box<RequestSpan>, Portion)>,
     sink: TraceSink,
     failure: Option<String>,
 }
@@ -72,7 +73,7 @@ impl Worker for Exporter {
     async fn step(&mut self) -> StepResult {
         let mut batch = Vec::new();
         let count = self.spans.recv_many(&mut batch, BATCH_MAX).await;
-        let encode = move || document(batch.iter().flat_map(|request| spans(request)).collect());
+        let encode = move || document(batch.iter().flat_map(|(request, _)| spans(request)).collect());
         let body = self.platform.blocking_pool().run(encode).await;
         let headers = [("content-type".to_owned(), "application/json".to_owned())];
         let failure = match self.egress.fetch("POST", &self.url, &headers, body).await {

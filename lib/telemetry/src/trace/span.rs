@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use http::{Method, Request};
 use platform::Platform;
 use platform::clock::Instant;
+use platform::fair_budget::{FairBudget, Holder, Portion};
 use platform::spans::CallSpan;
 use tokio::sync::mpsc;
 use types::ids::RequestId;
@@ -15,7 +16,9 @@ use types::ids::RequestId;
 /// The queue to the exporter. Gateways on any thread may share it.
 #[derive(Clone)]
 pub struct TraceSink {
-    pub(super) queue: mpsc::Sender<Box<RequestSpan>>,
+    pub(super) queue: mpsc::UnboundedSender<(Box<RequestSpan>, Portion)>,
+    /// Each span in the queue holds one.
+    pub(super) places: FairBudget,
     pub(super) one_in: NonZeroU64,
     pub(super) dropped: Arc<AtomicU64>,
 }
@@ -59,17 +62,26 @@ impl TraceSink {
     }
 
     /// Ends a span and queues it, unless it is a health check's.
-    pub fn end(&self, platform: &Platform, mut span: Box<RequestSpan>, operation: &'static str, status: u16) {
+    pub fn end(
+        &self,
+        platform: &Platform,
+        holder: Holder,
+        mut span: Box<RequestSpan>,
+        operation: &'static str,
+        status: u16,
+    ) {
         (span.operation, span.status, span.during.end) = (operation, status, platform.clock().now());
         span.calls = platform.call_spans().take(span.request);
-        if operation != "Health" && self.queue.try_send(span).is_err() {
+        if operation != "Health"
+            && self.places.try_take(holder, 1).is_none_or(|place| self.queue.send((span, place)).is_err())
+        {
             self.dropped.fetch_add(1, Ordering::Relaxed);
         }
     }
 
     /// Traced requests that wait for the exporter.
     pub fn queued(&self) -> usize {
-        self.queue.max_capacity() - self.queue.capacity()
+        self.places.used()
     }
 
     /// Traced requests that never reached the collector.

@@ -23,7 +23,7 @@ use super::registry;
 use crate::apply::context::{Applied, Env, refuse};
 use crate::apply::tier_rows::{self, Queue};
 use crate::apply::txn::{Row, Txn};
-use crate::apply::{objects, references};
+use crate::apply::{bucket_lookup, objects, references};
 use crate::store::StoreFault;
 
 /// Rows that one command of maintenance reads of each table.
@@ -78,6 +78,9 @@ pub(super) fn restore_object(txn: &mut Txn<'_>, env: &Env, body: &RestoreObject)
     let partition = keys::partition_of(body.target.bucket);
     let until =
         RestoredUntil { clock_ms: env.clock_after(body.keep_ms), unix_ms: env.now_ms.saturating_add(body.keep_ms) };
+    let owner =
+        bucket_lookup::by_number(txn, body.target.bucket())?.filter(|_| env.level >= level::RESTORES_BY_ACCOUNT);
+    let account = owner.map_or(0, |bucket| keys::account_hash(&bucket.owner));
     for part in &version.row.body.blobs {
         let key = keys::blob(partition, BlobId(part.blob));
         let Some(mut blob) = txn.get::<BlobRow>(&key)? else { continue };
@@ -87,8 +90,12 @@ pub(super) fn restore_object(txn: &mut Txn<'_>, env: &Env, body: &RestoreObject)
             if tier_rows::is_given_up(txn, place)? {
                 return refuse(Refusal::RemoteState, "the remote that held the object was given up");
             }
-            let entry = TierEntry { partition: partition.0.into(), blob: part.blob, place };
-            if blob.extents.is_empty() { Queue::Restore.add(txn, entry)? } else { note_expiry(txn, entry, &blob) }
+            let entry = TierEntry { partition: partition.0.into(), blob: part.blob, place, account: 0 };
+            if blob.extents.is_empty() {
+                Queue::Restore.add(txn, TierEntry { account, ..entry })?;
+            } else {
+                note_expiry(txn, entry, &blob);
+            }
         }
         txn.put(key, &blob);
     }
@@ -288,6 +295,7 @@ fn fill(
         blob.extents.iter_mut().for_each(|extent| extent.logical += place.start);
     }
     end_fetch(txn, entry)?;
+    let entry = TierEntry { account: 0, ..entry };
     let wanted = class::remote(cluster, place.class);
     if wanted == Some(place.remote) {
         return keep_or_drop_copy(txn, env, TierEntry { place, ..entry }, blob);

@@ -10,16 +10,18 @@ use proto::operations::Body;
 use super::periodic::{Periodic, RunsOn, yield_to_clients};
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
+use crate::server::metadata_shares::MetadataShares;
 
 pub(super) struct CloneFilling {
     /// The metadata's disk is nearly full.
     is_full: Rc<Cell<bool>>,
+    shares: Rc<MetadataShares>,
     page_count: u64,
 }
 
 impl CloneFilling {
-    pub(super) fn new(is_full: &Rc<Cell<bool>>) -> CloneFilling {
-        CloneFilling { is_full: Rc::clone(is_full), page_count: 0 }
+    pub(super) fn new(is_full: &Rc<Cell<bool>>, shares: &Rc<MetadataShares>) -> CloneFilling {
+        CloneFilling { is_full: Rc::clone(is_full), shares: Rc::clone(shares), page_count: 0 }
     }
 }
 
@@ -39,7 +41,8 @@ impl Periodic for CloneFilling {
         loop {
             let clones: Vec<CloneRow> = context.read_tables(|txn| txn.table(table::CLONE)).await?;
             let pages_before = self.page_count;
-            for CloneRow { bucket, .. } in clones.into_iter().take_while(|_| !self.is_full.get()) {
+            let has_room = |clone: &CloneRow| !self.is_full.get() && !self.shares.is_beyond(&clone.bucket.owner);
+            for CloneRow { bucket, .. } in clones.into_iter().filter(has_room) {
                 let began = context.platform.clock().now();
                 let outcome = context.propose_in(bucket.id(), Body::FillClone(FillClone { name: bucket.name })).await?;
                 // It is refused if the clone was cancelled meanwhile.

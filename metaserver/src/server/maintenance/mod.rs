@@ -14,6 +14,7 @@ mod export_expiry;
 mod inventory_check;
 mod key_rewrap;
 mod lifecycle_scan;
+mod metadata_count;
 mod move_expiry;
 mod nfs_expiry;
 mod orphaned_chunks;
@@ -44,6 +45,7 @@ use self::export_expiry::ExportExpiry;
 use self::inventory_check::InventoryCheck;
 use self::key_rewrap::KeyRewrap;
 use self::lifecycle_scan::LifecycleScan;
+use self::metadata_count::MetadataCount;
 use self::move_expiry::MoveExpiry;
 use self::nfs_expiry::NfsExpiry;
 use self::orphaned_chunks::OrphanedChunks;
@@ -65,9 +67,20 @@ use super::parts::Parts;
 /// Starts the workers of a replica whose log and state are on `disk`. They end when the replica stops.
 pub(super) fn start(parts: &Parts, disk: Disk, keyring: Keyring) {
     let Parts {
-        context, allocator, scan, repairs, scheduler, sealer, inventory, backups, transitions, is_full, ..
+        context,
+        allocator,
+        scan,
+        repairs,
+        scheduler,
+        sealer,
+        inventory,
+        backups,
+        transitions,
+        is_full,
+        shares,
+        ..
     } = parts;
-    periodic::spawn(context, Reserve::new(disk, is_full));
+    periodic::spawn(context, Reserve::new(disk, is_full, shares));
     periodic::spawn(context, SessionExpiry::default());
     periodic::spawn(context, SessionPurge::default());
     periodic::spawn(context, SickParts::default());
@@ -81,7 +94,7 @@ pub(super) fn start(parts: &Parts, disk: Disk, keyring: Keyring) {
     periodic::spawn(context, BlobRelease::default());
     periodic::spawn(context, VolumePurge::default());
     periodic::spawn(context, TreeMaintenance::default());
-    periodic::spawn(context, CloneFilling::new(is_full));
+    periodic::spawn(context, CloneFilling::new(is_full, shares));
     periodic::spawn(context, UploadExpiry::default());
     periodic::spawn(context, ClockStore::default());
     periodic::spawn(context, UsageCount::default());
@@ -94,4 +107,5 @@ pub(super) fn start(parts: &Parts, disk: Disk, keyring: Keyring) {
     let classes = ClassCount::default();
     periodic::spawn(context, StorageMeter::new(classes.counted.clone(), is_full));
     periodic::spawn(context, classes);
+    periodic::spawn(context, MetadataCount::new(shares));
 }

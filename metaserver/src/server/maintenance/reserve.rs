@@ -9,11 +9,14 @@ use proto::service::{class, code};
 use super::periodic::{Periodic, RunsOn};
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
+use crate::server::metadata_shares::MetadataShares;
 
 /// Below this many available bytes, the metaserver refuses commands that grow its state.
 const AVAILABLE_BYTES_MIN: u64 = 24 << 20;
 /// Bytes that the directory keeps for the log and the state, should others fill its file system.
 const RESERVE_BYTES: u64 = 32 << 20;
+/// The tenants' shares leave this much more, which the log and the flushes of the state take and give back all the time.
+const WORKING_BYTES: u64 = 40 << 20;
 /// A state is large above this many bytes, or above this part of its file system.
 const LARGE_STATE_BYTES: u64 = 8 << 30;
 const LARGE_STATE_SHARE: u64 = 4;
@@ -21,11 +24,12 @@ const LARGE_STATE_SHARE: u64 = 4;
 pub(super) struct Reserve {
     disk: Disk,
     is_full: Rc<Cell<bool>>,
+    shares: Rc<MetadataShares>,
 }
 
 impl Reserve {
-    pub(super) fn new(disk: Disk, is_full: &Rc<Cell<bool>>) -> Reserve {
-        Reserve { disk, is_full: Rc::clone(is_full) }
+    pub(super) fn new(disk: Disk, is_full: &Rc<Cell<bool>>, shares: &Rc<MetadataShares>) -> Reserve {
+        Reserve { disk, is_full: Rc::clone(is_full), shares: Rc::clone(shares) }
     }
 }
 
@@ -41,6 +45,7 @@ impl Periodic for Reserve {
         let filled = self.disk.fill_reserve(RESERVE_BYTES, AVAILABLE_BYTES_MIN).await;
         if let Ok(space) = self.disk.space() {
             self.is_full.set(space.available < AVAILABLE_BYTES_MIN);
+            self.shares.free_bytes.set(Some(space.available.saturating_sub(AVAILABLE_BYTES_MIN + WORKING_BYTES)));
             let large_bytes = LARGE_STATE_BYTES.min(space.total / LARGE_STATE_SHARE);
             context.is_state_large.set(context.replica.store().size_bytes() > large_bytes);
         }

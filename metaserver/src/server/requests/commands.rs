@@ -66,11 +66,17 @@ impl Commands {
 
     /// Checks a client's command, replicates it and returns its outcome.
     pub(crate) async fn propose(&self, mut command: Box<Command>) -> Result<Box<Outcome>, MetaServerError> {
-        let Parts { context, scheduler, inventory, .. } = &*self.parts;
+        let Parts { context, scheduler, inventory, shares, .. } = &*self.parts;
         if let Some(refusal) = self.refusal_of_name(&command).await? {
             return Ok(refusal);
         }
         self.admit(&command).await?;
+        if let Some(refusal) = shares.refusal(context.replica.store(), &command)?
+            && context.level() >= level::SKIPPED_SEQUENCES
+            && !Box::pin(self.was_admitted(&command)).await?
+        {
+            return Ok(refusal);
+        }
         let _attempt = self.attempts.begin(&command);
         if context.platform.injected(InjectedBug::ConditionBeforeLog)
             && let Some(refusal) = crate::apply::too_early(&Txn::new(context.replica.store()), &command)?
@@ -186,7 +192,7 @@ impl Commands {
 
     /// Checks and completes a command with what only the leader knows: liveness and the root key.
     async fn prepare(&self, command: &mut Command) -> Result<(), MetaServerError> {
-        let Parts { context, allocator, backups, is_full, .. } = &*self.parts;
+        let Parts { context, allocator, backups, .. } = &*self.parts;
         if matches!(command.body, Some(Body::RegisterDisk(_))) && !context.replica.has_read() {
             // The level that a new leader's state has may be behind.
             context.replica.read_barrier().await?;
@@ -210,7 +216,9 @@ impl Commands {
             Some(Body::RegisterDisk(row)) if context.level() < level::DEVICE_CLASSES => {
                 row.set_detected_device(DeviceClass::Unknown);
             }
-            Some(Body::ApplyQueued(body)) if is_full.get() => context.tree_leases.end_delegations(body.bucket()),
+            Some(Body::ApplyQueued(body)) if !self.parts.has_room_for(body.bucket())? => {
+                context.tree_leases.end_delegations(body.bucket())
+            }
             Some(Body::CreateVolume(body)) => Box::pin(self.volume_keys.generate_key(body)).await?,
             Some(Body::ChangeKmsKey(body)) => self.kms.prepare(body)?,
             Some(Body::AttachVolume(body)) => {

@@ -448,13 +448,14 @@ impl Queries {
     }
 
     fn delegate(&self, bucket: BucketId, wanted: AskDelegation) -> Result<TreeView, MetaServerError> {
-        let Parts { context, is_full, .. } = &*self.parts;
+        let context = &self.parts.context;
         if context.level() < proto::level::WRITE_BACK {
             return Ok(TreeView::failed(Errno::Unsupported));
         }
+        let has_room = self.parts.has_room_for(bucket)?;
         let delegation = match context.read_tree(bucket, |tree| tree::queued::delegation(tree, wanted.unit)) {
             Err(tree::rows::TreeError::Errno(errno)) => return Ok(TreeView::failed(errno)),
-            allowed => allowed?.filter(|_| !is_full.get() && context.tree_leases.delegate(bucket, wanted)),
+            allowed => allowed?.filter(|_| has_room && context.tree_leases.delegate(bucket, wanted)),
         };
         Ok(if delegation.is_some() {
             TreeView { delegation, ..TreeView::default() }

@@ -5,6 +5,8 @@ pub mod checking;
 mod cleaning;
 mod pieces;
 pub mod reading;
+mod restoring;
+mod rounds;
 pub(crate) mod worker;
 
 use std::time::Duration;

@@ -23,8 +23,9 @@ use types::ids::Partition;
 
 use super::cleaning::Cleaner;
 use super::pieces::Pieces;
-use super::{BLOBS_AT_ONCE, PAUSE_AFTER_PROBLEM, PERIOD};
-use crate::error::{RemoteError, Result};
+use super::rounds::Round;
+use super::{PAUSE_AFTER_PROBLEM, PERIOD, restoring};
+use crate::error::Result;
 use crate::lease::Lease;
 use crate::remote_metadata::RemoteMetadata;
 
@@ -92,7 +93,7 @@ async fn work(lease: Rc<Lease>) -> Result<Infallible> {
     let transfers = try_join4(
         mover.drain(questions::Moves, moves, async |entry| mover.move_blob(entry).await),
         mover.drain(questions::Fetches, fetches, async |entry| mover.fetch_blob(entry).await),
-        mover.drain(questions::Restores, restores, async |entry| mover.fetch_blob(entry).await),
+        restoring::run(site.clock(), meta, restores, async |entry| mover.fetch_blob(entry).await),
         mover.maintain(|| problem().unwrap_or_default()),
     );
     Ok(try_join(transfers, cleaner.run(times.inventory)).await?.1)
@@ -108,29 +109,13 @@ impl Mover<'_> {
     ) -> Result<Infallible> {
         loop {
             let mut next = Some(Bytes::new());
-            let mut has_failed = false;
-            let mut failures_in_a_row = 0;
+            let mut round = Round::new(self.site.clock(), problem);
             while let Some(cursor) = next {
                 let page = self.meta.page(queue.clone(), cursor).await?;
-                let mut results =
-                    stream::iter(page.tier_entries).map(|entry| carry(entry)).buffer_unordered(BLOBS_AT_ONCE);
-                while let Some(result) = results.next().await {
-                    // Damage concerns one blob, and says nothing about the next.
-                    let is_answered = matches!(result, Ok(()) | Err(RemoteError::Damaged(_)));
-                    failures_in_a_row = if is_answered { 0 } else { failures_in_a_row + 1 };
-                    match result {
-                        Ok(()) => {}
-                        Err(error @ RemoteError::Outdated) => return Err(error),
-                        Err(error) => (has_failed, *problem.borrow_mut()) = (true, error.to_string()),
-                    }
-                    // Pause after many failures, because each failed move leaves a name that has to be deleted in the
-                    // remote.
-                    if failures_in_a_row > BLOBS_AT_ONCE {
-                        self.site.clock().sleep(PAUSE_AFTER_PROBLEM).await;
-                    }
-                }
+                round.carry(page.tier_entries, &carry).await?;
                 next = page.next;
             }
+            let has_failed = round.has_failed;
             if !has_failed {
                 problem.take();
             } else if matches!(queue.clone().into(), RemoteQuestion::Moves(_)) {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use client::file::dirty::Position;
 use client::file::mount::Mount;
+use client::file::read_ahead::ReadAheadBudget;
 use client::file::stalls::Stalls;
 use client::object::Objects;
 use client::trees::{FOR_EVER, TreeClient};
@@ -44,8 +45,9 @@ fn stall_abandons_the_batch_under_way_and_fails_no_later_write() {
         let (tree, objects) = new_tree(&cluster).await;
         let clock = cluster.simulation.platform().clock().clone();
         // The stall detector is created without its worker, so any sleep counts as a stall.
-        let mount =
-            Mount::start_with_stalls(tree, objects.blobs().clone(), Stalls::new(clock.clone())).await.expect("a mount");
+        let stalls = Stalls::new(clock.clone());
+        let mount = Mount::start_with_stalls(tree, objects.blobs().clone(), stalls, ReadAheadBudget::of_gateway());
+        let mount = mount.await.expect("a mount");
         let create = Create { at: Dentry::new(ROOT, "file"), mode: tree::mode::FILE, ..Create::default() };
         let (handle, _) = mount.create_and_open(&Caller::default(), create).await.expect("a file");
         clock.sleep(Duration::from_secs(2)).await;

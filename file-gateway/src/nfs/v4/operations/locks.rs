@@ -47,7 +47,8 @@ impl Execution<'_> {
             return deny(&file.ask(Question::TestLock(wanted)).await?.conflict.unwrap_or(wanted.lock), out);
         }
         if new_owner.is_some() {
-            self.server.opens.note_first_lock(self.session.id, self.resolved(stateid).owner(), next.owner());
+            let open = self.resolved(stateid).owner();
+            self.server.opens.note_first_lock(self.metered.holder(), self.session.id, open, next.owner());
         }
         self.note_attributes(None);
         self.return_stateid(next, out);

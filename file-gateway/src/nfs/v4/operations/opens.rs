@@ -31,16 +31,15 @@ impl Execution<'_> {
             self.check_open(open).await?;
             directory_change.flag(false).hyper(0).hyper(0);
         }
-        self.return_stateid(self.server.opens.open(self.session.id, self.state_owner(&open.owner)?), out);
+        let stateid = self.server.opens.open(self.metered.holder(), self.session.id, self.state_owner(&open.owner)?);
+        self.return_stateid(stateid, out);
         attributes_set.encode(out.raw(&directory_change.0).word(HAS_POSIX_LOCKS)).word(NO_DELEGATION);
         Ok(())
     }
 
     pub(super) fn downgrade(&mut self, stateid: Stateid, out: &mut Writer) -> Result<()> {
-        self.return_stateid(
-            self.server.opens.downgrade(self.session.id, self.checked(stateid, StateKind::Open)?)?,
-            out,
-        );
+        let stateid = self.checked(stateid, StateKind::Open)?;
+        self.return_stateid(self.server.opens.downgrade(self.metered.holder(), self.session.id, stateid)?, out);
         Ok(())
     }
 
