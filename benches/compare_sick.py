@@ -18,7 +18,7 @@ from collections.abc import Callable
 
 from busy_rows import BUSY_HEAD, measure_busy
 from sick_stores import Bixi, Minio, SickStore
-from tables import number, publish
+from tables import markdown, number, publish
 
 import busy_hardware
 from busy_cases import CASES
@@ -113,22 +113,63 @@ def watch_repair(store: SickStore) -> tuple[Period, float]:
     return Period(began, ended), (whole - left) / MIB / (ended - began)
 
 
-def cells(requests: list[Request], healthy: Period, sick: Period, dead: Period, since_fault: Period) -> list[str]:
-    before, during, after = (period.percentiles(requests) for period in (healthy, sick, dead))
-    ratios = [[own / other for own, other in zip(during, base, strict=False)] for base in (before, after)]
+def ratios(times: list[float], base: list[float]) -> list[float]:
+    return [own / other for own, other in zip(times, base, strict=False)]
+
+
+def cell(values: list[float]) -> str:
+    return " / ".join(map(number, values)) or "none"
+
+
+@dataclasses.dataclass(frozen=True)
+class Seen:
+    """What one client saw of one fault, in milliseconds. A list is empty if no request succeeded."""
+
+    # Each is the median and the 99th percentile.
+    healthy: list[float]
+    sick: list[float]
+    dead: list[float]
+    longest: list[float]
+    failed: int
+
+    def cells(self) -> list[str]:
+        figures = [self.healthy, self.sick, self.dead, ratios(self.sick, self.healthy), ratios(self.sick, self.dead), self.longest]
+        return [*map(cell, figures), str(self.failed)]
+
+
+def seen(requests: list[Request], healthy: Period, sick: Period, dead: Period, since_fault: Period) -> Seen:
     longest = Period(since_fault.began, dead.ended).times_ms(since_fault.select(requests))[-1:]
-    figures = [before, during, after, *ratios, longest]
     errors = [one.error for one in requests if one.error]
     if errors:
         print(f"the first failure: {errors[0]}", file=sys.stderr)
-    return [*(" / ".join(map(number, values)) or "none" for values in figures), str(len(errors))]
+    return Seen(healthy.percentiles(requests), sick.percentiles(requests), dead.percentiles(requests), longest, len(errors))
+
+
+def report(title: str, faults: dict[str, dict[str, Seen]], writes: bool) -> None:
+    """Prints a row for each fault and client. The manual gets one row for each fault."""
+    if not faults:
+        return
+    details = [[fault, client, *one.cells()] for fault, clients in faults.items() for client, one in clients.items()]
+    print(markdown([f"{title}: {HEAD[0]}", *HEAD[1:]], details))
+    names = list(next(iter(faults.values())))
+    rows = [
+        [
+            fault,
+            *(cell(ratios(clients[name].sick, clients[name].healthy)) for name in names),
+            cell(sorted(ms for one in clients.values() for ms in one.longest)[-1:]),
+            str(sum(one.failed for one in clients.values())),
+        ]
+        for fault, clients in faults.items()
+    ]
+    publish(f"make compare-sick, {title}", [f"{title}: sick ÷ healthy", *names, "longest", "failed"], rows, writes)
 
 
 def load_seconds(options: argparse.Namespace) -> float:
     return float(WARM_UP_S + 3 * options.seconds + options.settle_seconds + AWAY_S)
 
 
-def measure(store: SickStore, name: str, options: argparse.Namespace) -> list[list[str]]:
+def measure(store: SickStore, name: str, options: argparse.Namespace) -> tuple[str, dict[str, Seen]]:
+    """Returns the title of the fault's row, and what each client saw."""
     row = ROWS[name]
     victim = store.leader if row.hits_leader else store.follower
     read_mib = options.fill_mib if row.repairs else math.ceil(load_seconds(options) / PAUSE_S * Gets.SIZE / MIB)
@@ -155,9 +196,7 @@ def measure(store: SickStore, name: str, options: argparse.Namespace) -> list[li
         store.kill(victim)
         time.sleep(min(AWAY_S, options.settle_seconds))
         periods = (healthy, sick, watch(options.seconds), Period(healthy.ended, sick.ended))
-        return [
-            ["" if index else name, client, *cells(requests, *periods)] for index, (client, requests) in enumerate(load.requests.items())
-        ]
+        return name, {client: seen(requests, *periods) for client, requests in load.requests.items()}
 
 
 def parse() -> argparse.Namespace:
@@ -189,7 +228,7 @@ def parse() -> argparse.Namespace:
 
 
 def compare_sick(options: argparse.Namespace) -> None:
-    tables: dict[str, list[list[str]]] = {title: [] for title in options.stores}
+    tables: dict[str, dict[str, dict[str, Seen]]] = {title: {} for title in options.stores}
     # Two machines must hold three copies of all that the load writes.
     disk_mib = int(1024 + options.fill_mib + 10 * load_seconds(options))
     for name in options.sick_rows:
@@ -200,10 +239,11 @@ def compare_sick(options: argparse.Namespace) -> None:
             with contextlib.redirect_stdout(sys.stderr), contextlib.ExitStack() as stack:
                 folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(dir=options.dir))).resolve()
                 hardware = stack.enter_context(Hardware(folder, mib=disk_mib))
-                table += measure((Bixi if title == "Bixi" else Minio)(hardware, stack), name, options)
+                fault, clients = measure((Bixi if title == "Bixi" else Minio)(hardware, stack), name, options)
+                table[fault] = clients
     print("Times are milliseconds. A pair is the median and the 99th percentile.\n")
     for title, table in tables.items():
-        publish(f"make compare-sick, {title}", [f"{title}: {HEAD[0]}", *HEAD[1:]], table, options.write)
+        report(title, table, options.write)
 
 
 def compare_busy(options: argparse.Namespace) -> None:

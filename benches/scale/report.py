@@ -26,15 +26,15 @@ def times(latency: Latency) -> str:
     return f"{latency.median_ms:,.0f} ms; {latency.longest_ms:,.0f} ms"
 
 
-def caption(setup: Setup, revision: str) -> str:
+def caption(setup: Setup) -> str:
     model = re.search(r"^model name\s*: (.*)", pathlib.Path("/proc/cpuinfo").read_text(), re.MULTILINE)
     machine = f"{len(os.sched_getaffinity(0))} cores, {model[1] if model else 'of unknown make'}"
-    return f"{NODES} nodes of {setup.disks_per_node} disks on one machine with {machine}. Code: {revision}.\n\n"
+    return f"{NODES} nodes of {setup.disks_per_node} disks on one machine with {machine}.\n\n"
 
 
 def of_full_disks(empty: full_disks.Figures, full: full_disks.Figures, seconds: float) -> str:
     rows: dict[str, Callable[[full_disks.Figures], str]] = {
-        "time to fabricate; to start": lambda one: f"{one.fabrication_seconds:,.0f} s; {one.start_seconds:,.1f} s",
+        "time to start": lambda one: f"{one.start_seconds:,.1f} s",
         "small objects beside the chunks": lambda one: f"{one.objects:,}",
         "shards on the missing disk": lambda one: f"{one.shards_lost:,}",
         "chunks at the end: degraded; lost": lambda one: f"{one.degraded_chunks:,}; {one.lost_chunks:,}",
@@ -67,7 +67,7 @@ def of_hard_disks(stores: list[hard_disk.Figures]) -> str:
 def of_many_objects(figures: many_objects.Figures) -> str:
     tenth, full, catch_up = figures.tenth, figures.full, figures.catch_up
     rates: dict[str, Callable[[many_objects.Rates], str]] = {
-        "time to fabricate; state of a replica": lambda one: f"{one.fabrication_seconds:,.0f} s; {one.state_mib:,.0f} MiB",
+        "state of a replica": lambda one: f"{one.state_mib:,.0f} MiB",
         "time to start; for one thread to hash a state": lambda one: f"{one.start_seconds:,.1f} s; {one.hash_seconds:,.0f} s",
         "memory of each node": lambda _: f"{figures.memory_mib:,} MiB" if figures.memory_mib else "not limited",
         "GETs a second": lambda one: f"{one.gets_per_second:,.0f}",

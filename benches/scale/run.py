@@ -42,7 +42,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--in", dest="parent", type=pathlib.Path, metavar="DIR", help="where the clusters keep their data")
     # Below the ports that the kernel gives to clients, which could take that of a stopped node.
     parser.add_argument("--ports", type=port_range, default="15000-15999", metavar="FIRST-LAST", help="to listen on")
-    parser.add_argument("--revision", default="unknown", help="what the tables name as the code's revision")
+    parser.add_argument("--revision", default="unknown", help="printed above the tables, and not written into the page")
     parser.add_argument("--report", type=pathlib.Path, metavar="PAGE", help="replace the tables in this page")
     parser.add_argument("--json", type=pathlib.Path, metavar="FILE", help="also write the figures there")
     parser.add_argument("--check", action="store_true", help="fail if an aim is missed")
@@ -62,8 +62,9 @@ def main() -> None:
     missed: dict[str, list[str]] = {}
 
     def publish(name: str, table: str, measured: Setup = setup) -> None:
-        text = report.caption(measured, args.revision) + table + (aims.verdict(missed[name]) if name in missed else "")
-        print(text, flush=True)
+        """The page states the present product, so the revision and the verdict on the aims are only printed."""
+        text = report.caption(measured) + table
+        print(f"Code: {args.revision}.\n{text}{aims.verdict(missed[name]) if name in missed else ''}", flush=True)
         if args.report:
             report.write(args.report, name, text)
         if args.json:
@@ -92,7 +93,7 @@ def main() -> None:
         figures["repair"] = dataclasses.asdict(rebuild)
         publish(REPAIR, report.of_repair(rebuild), small)
     if args.check and any(missed.values()):
-        sys.exit("aims were missed; they are named below the tables")
+        sys.exit("aims were missed; they are printed below the tables")
 
 
 if __name__ == "__main__":
