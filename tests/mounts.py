@@ -71,7 +71,8 @@ def sync(path: pathlib.Path) -> None:
 @contextlib.contextmanager
 def tree_of_old_store(folder: pathlib.Path, level: int, kind: type = Server):
     """A new tree on a store that is not finalized yet."""
-    subprocess.run(["tar", "-C", folder, "-xzf", pathlib.Path(__file__).parent / f"corpus/v{level}.tar.gz"], check=True)
+    (store,) = pathlib.Path(__file__).parent.glob(f"corpus/v{level}[.-]*")
+    subprocess.run(["tar", "-C", folder, "-xzf", store], check=True)
     server = kind(folder, dirs=[folder / f"d{number}" for number in (1, 2, 3)])
     server.start()
     try:

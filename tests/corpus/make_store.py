@@ -827,6 +827,57 @@ def check_cold_files(running):
             assert running.client().get_object(Bucket="cooled", Key=key)["Body"].read() == pattern("cooled", 140_000) + end
 
 
+def check_all(server, level: int) -> None:
+    """Reads back what a store of this level was made with."""
+    if level >= NFS4:
+        check_nfs4(server)
+    check(server.client())
+    if level >= LATER:
+        check_later(server)
+    if level >= TRASHED:
+        check_trashed(server)
+    if level >= TREES:
+        check_tree(server)
+    if level >= SETTINGS:
+        check_settings(server)
+    if level >= HIDDEN_SNAPSHOTS:
+        check_hidden_snapshots(server)
+    if level >= BOUND_PRINCIPALS:
+        check_bound_principals(server)
+    if level >= ROOT_KEY_ROTATION:
+        check_rotated(server)
+    if level >= LINUX_FILES:
+        check_linux_files(server)
+    if level >= TENANTS:
+        check_tenant(server)
+    if level >= EXPORTS:
+        check_exports(server)
+    if level >= BUCKET_SNAPSHOTS:
+        check_bucket_snapshots(server)
+    if level >= SITES:
+        check_sites(server)
+    if level >= BACKUPS:
+        check_backups(server)
+    if level >= TIERING:
+        check_tiering(server)
+    if level >= COPY_RIGHTS:
+        check_copy_rights(server)
+    if level >= DURABLE_DELEGATIONS:
+        check_outages(server)
+    if level >= SICK_PARTS:
+        check_sick_parts(server)
+    if level >= COMPRESSION:
+        check_compressed(server)
+    if level >= TENANT_LIMITS:
+        check_limits(server)
+    if level >= OBJECT_EDITS:
+        check_edits(server)
+    if level >= COLD_FILES:
+        check_cold_files(server)
+    if level >= KEY_INDEXES:
+        check_key_use(server)
+
+
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as name:
         root = pathlib.Path(name)

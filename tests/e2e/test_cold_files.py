@@ -130,7 +130,7 @@ def test_a_tree_takes_only_classes_that_a_mount_can_read(home, tree):
 
 @pytest.mark.long
 def test_a_rule_waits_until_the_upgrade_is_finalized(tmp_path, cloud):
-    with tree_of_old_store(tmp_path, 34) as tree:
+    with tree_of_old_store(tmp_path, 23) as tree:
         site = Source(tree.server, "old", "")
         tier(site, cloud.store, "GLACIER_IR")
         with pytest.raises(site.s3.exceptions.ClientError, match="finalize"):

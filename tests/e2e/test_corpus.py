@@ -1,4 +1,4 @@
-"""A store of every level in tests/corpus opens and reads back."""
+"""Every store in tests/corpus opens and reads back."""
 
 import json
 import pathlib
@@ -28,59 +28,13 @@ def test_a_store_of_every_landed_version_opens(version, tmp_path):
     for _ in range(2):
         server.start()
         try:
-            if level >= make_store.NFS4:
-                make_store.check_nfs4(server)
-            make_store.check(server.client())
-            if level >= make_store.LATER:
-                make_store.check_later(server)
-            if level >= make_store.TRASHED:
-                make_store.check_trashed(server)
-            if level >= make_store.TREES:
-                make_store.check_tree(server)
-            if level >= make_store.SETTINGS:
-                make_store.check_settings(server)
-            if level >= make_store.HIDDEN_SNAPSHOTS:
-                make_store.check_hidden_snapshots(server)
-            if level >= make_store.BOUND_PRINCIPALS:
-                make_store.check_bound_principals(server)
-            if level >= make_store.ROOT_KEY_ROTATION:
-                make_store.check_rotated(server)
-            if level >= make_store.LINUX_FILES:
-                make_store.check_linux_files(server)
-            if level >= make_store.TENANTS:
-                make_store.check_tenant(server)
-            if level >= make_store.EXPORTS:
-                make_store.check_exports(server)
-            if level >= make_store.BUCKET_SNAPSHOTS:
-                make_store.check_bucket_snapshots(server)
-            if level >= make_store.SITES:
-                make_store.check_sites(server)
-            if level >= make_store.BACKUPS:
-                make_store.check_backups(server)
-            if level >= make_store.TIERING:
-                make_store.check_tiering(server)
-            if level >= make_store.COPY_RIGHTS:
-                make_store.check_copy_rights(server)
-            if level >= make_store.DURABLE_DELEGATIONS:
-                make_store.check_outages(server)
-            if level >= make_store.SICK_PARTS:
-                make_store.check_sick_parts(server)
-            if level >= make_store.COMPRESSION:
-                make_store.check_compressed(server)
-            if level >= make_store.TENANT_LIMITS:
-                make_store.check_limits(server)
-            if level >= make_store.OBJECT_EDITS:
-                make_store.check_edits(server)
-            if level >= make_store.COLD_FILES:
-                make_store.check_cold_files(server)
-            if level >= make_store.KEY_INDEXES:
-                make_store.check_key_use(server)
+            make_store.check_all(server, level)
         finally:
             assert server.stop() == 0
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("version", ["v23-6211fae.tar.gz", "v36.tar.gz", "v37.tar.gz"])
+@pytest.mark.parametrize("version", ["v23-6211fae.tar.gz", "v36.tar.gz", "v37-b36beed.tar.gz"])
 def test_a_finalized_store_finds_its_groups_and_root_keys_by_indexes(version, tmp_path):
     subprocess.run(["tar", "-C", tmp_path, "-xzf", CORPUS / version], check=True)
     server = make_store.server(tmp_path)

@@ -963,7 +963,7 @@ def test_both_are_refused_while_a_bucket_follows_another_store(root, far):
 
 @long
 def test_both_are_refused_until_the_cluster_is_finalized(tmp_path):
-    with tree_of_old_store(tmp_path, 33) as tree:
+    with tree_of_old_store(tmp_path, 23) as tree:
         s3 = tree.server.client()
         calls = []
         for name in (tree.name, Bucket(s3).name):

@@ -116,7 +116,7 @@ def test_the_primarys_deletion_of_a_key_leaves_the_standbys_own_locked_bucket_re
 
 @pytest.mark.long
 def test_sites_wait_for_the_finalized_upgrade(tmp_path):
-    with tree_of_old_store(tmp_path, 20) as tree:
+    with tree_of_old_store(tmp_path, 12) as tree:
         for argv in [("site", "token"), ("site", "status"), ("volume", "group", "create", "group", "disk")]:
             done = tree.server.command(*argv, text=True)
             assert (done.returncode, "bixi cluster finalize" in done.stderr) == (CONFLICT, True), done

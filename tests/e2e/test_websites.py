@@ -494,7 +494,7 @@ def test_a_website_serves_the_pages_that_its_migration_has_not_brought_yet(root,
 
 @long
 def test_a_website_is_refused_until_the_cluster_is_finalized(tmp_path):
-    with tree_of_old_store(tmp_path, 33) as tree:
+    with tree_of_old_store(tmp_path, 23) as tree:
         bucket = Bucket(tree.server.client())
         with pytest.raises(botocore.exceptions.ClientError, match="NotImplemented.*bixi cluster finalize"):
             bucket.put_bucket_website(WebsiteConfiguration=INDEX)

@@ -323,7 +323,7 @@ def test_memory_of_a_mount_is_bounded_by_its_option(tree):
 
 @pytest.mark.long
 def test_mounts_work_below_level_16_and_begin_to_cache_with_it(tmp_path):
-    with tree_of_old_store(tmp_path, level=15) as tree:
+    with tree_of_old_store(tmp_path, level=12) as tree:
         top, other = tree.mount().path / "top", tree.mount().path / "top"
         populate(other)
         assert not is_cached(tree, top / "file") and survey(top) == survey(other)

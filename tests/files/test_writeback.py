@@ -258,7 +258,7 @@ def test_contradicting_option_is_refused(tree, tmp_path, other):
 
 @pytest.mark.long
 def test_mount_is_synchronous_below_level_17_and_writes_back_with_it(tmp_path):
-    with tree_of_old_store(tmp_path, level=16) as tree:
+    with tree_of_old_store(tmp_path, level=12) as tree:
         mount = tree.mount("writeback")
         assert not any(is_delegated(tree, mount.path) for _ in range(3))
         (mount.path / "file").write_bytes(data := noise("old", 200_000))

@@ -16,10 +16,9 @@ use types::ids::BucketId;
 use types::names::ROOT_ACCOUNT;
 use types::volume::account_of;
 
-use super::txn::{Row, Txn};
+use super::txn::{ROWS_AT_ONCE, Row, Txn};
 use crate::store::StoreFault;
 
-const ROWS_AT_ONCE: usize = 256;
 /// The term of a KMS key that waits for its deletion.
 const RETIRED: &str = "retired";
 
@@ -87,24 +86,33 @@ const ALL: [&dyn AnyIndex; 10] = [
 impl<R: Row> Index<R> {
     /// The rows that have this term, in the order of their keys. Below the level of the index it reads the whole table.
     pub(super) fn find(&self, txn: &Txn<'_>, term: &str) -> Result<Vec<R>, StoreFault> {
-        Ok(self.find_with_keys(txn, term)?.into_iter().map(|(_, row)| row).collect())
+        let mut found = Vec::new();
+        self.for_each(txn, term, |_, row| {
+            found.push(row);
+            Ok(())
+        })?;
+        Ok(found)
     }
 
-    fn find_with_keys(&self, txn: &Txn<'_>, term: &str) -> Result<Vec<(Vec<u8>, R)>, StoreFault> {
-        let mut found = Vec::new();
-        let mut keep_if_of_term = |key: &[u8], value: &[u8]| {
+    /// Like [`Index::find`], with the keys. It holds only one row at a time.
+    pub(super) fn for_each(
+        &self,
+        txn: &Txn<'_>,
+        term: &str,
+        mut visit: impl FnMut(&[u8], R) -> Result<(), StoreFault>,
+    ) -> Result<(), StoreFault> {
+        let mut visit_if_of_term = |key: &[u8], value: &[u8]| {
             let row = R::from_bytes(value)?;
-            found.extend(((self.term)(key, &row) == term).then(|| (key.to_vec(), row)));
-            Ok(())
+            if (self.term)(key, &row) == term { visit(key, row) } else { Ok(()) }
         };
         if stored_level(txn)? < self.since {
-            txn.for_each_row(self.prefix, ROWS_AT_ONCE, keep_if_of_term)?;
+            txn.for_each_row(self.prefix, ROWS_AT_ONCE, visit_if_of_term)?;
         } else if !term.is_empty() {
             for key in self.candidates(txn, term)? {
-                txn.get_bytes(&key)?.map(|value| keep_if_of_term(&key, &value)).transpose()?;
+                txn.get_bytes(&key)?.map(|value| visit_if_of_term(&key, &value)).transpose()?;
             }
         }
-        Ok(found)
+        Ok(())
     }
 
     /// The keys of the rows that may have this term.
@@ -128,8 +136,12 @@ pub(super) fn clones_of(txn: &Txn<'_>, source: BucketId) -> Result<Vec<CloneRow>
 
 /// The names of the KMS keys that a bucket has used. Some may have been deleted since.
 pub(super) fn kms_keys_used_by(txn: &Txn<'_>, bucket: BucketId) -> Result<Vec<String>, StoreFault> {
-    let uses = KMS_USES_OF_BUCKET.find_with_keys(txn, &term_of(bucket))?;
-    Ok(uses.iter().filter_map(|(key, _)| keys::name_of_kms_use(key)).map(str::to_owned).collect())
+    let mut names = Vec::new();
+    KMS_USES_OF_BUCKET.for_each(txn, &term_of(bucket), |key, ()| {
+        names.extend(keys::name_of_kms_use(key).map(str::to_owned));
+        Ok(())
+    })?;
+    Ok(names)
 }
 
 /// The KMS keys that the other site has deleted, and that this one still keeps for its history.
@@ -190,13 +202,13 @@ pub(super) fn follow(txn: &mut Txn<'_>, level: u64) -> Result<(), StoreFault> {
     Ok(())
 }
 
-/// Visits the entries that the rows of these indexes should have at a feature level.
+/// Visits the entries that the rows should have at a feature level.
 fn for_each_wanted_entry(
     txn: &Txn<'_>,
-    indexes: impl Iterator<Item = &'static dyn AnyIndex>,
     level: u64,
     mut visit: impl FnMut(Vec<u8>) -> Result<(), StoreFault>,
 ) -> Result<(), StoreFault> {
+    let indexes = ALL.into_iter().filter(|index| index.since() <= level);
     BTreeSet::from_iter(indexes.map(AnyIndex::prefix)).into_iter().try_for_each(|prefix| {
         txn.for_each_row(prefix, ROWS_AT_ONCE, |key, value| {
             entries_of(key, Some(value), level)?.into_iter().try_for_each(&mut visit)
@@ -206,13 +218,13 @@ fn for_each_wanted_entry(
 
 /// Writes the entries of the indexes that a feature level adds, when the cluster rises to it.
 pub(super) fn fill(txn: &mut Txn<'_>, level: u64) -> Result<(), StoreFault> {
-    let mut entries = Vec::new();
-    for_each_wanted_entry(txn, ALL.into_iter().filter(|index| index.since() == level), level, |entry| {
-        entries.push(entry);
-        Ok(())
-    })?;
-    entries.into_iter().for_each(|entry| txn.put_bytes(entry, Vec::new()));
-    Ok(())
+    let added = ALL.into_iter().filter(|index| index.since() == level);
+    BTreeSet::from_iter(added.map(AnyIndex::prefix)).into_iter().try_for_each(|prefix| {
+        txn.update_for_each_row(prefix, ROWS_AT_ONCE, |txn, key, value| {
+            entries_of(key, Some(value), level)?.into_iter().for_each(|entry| txn.put_bytes(entry, Vec::new()));
+            Ok(())
+        })
+    })
 }
 
 /// Says how the entries differ from those that the rows should have, if they do.
@@ -220,7 +232,7 @@ pub(super) fn problem(txn: &Txn<'_>) -> Result<Option<String>, StoreFault> {
     let level = stored_level(txn)?;
     let mut found_count = 0_u64;
     let mut missing_count = 0_u64;
-    for_each_wanted_entry(txn, ALL.into_iter().filter(|index| index.since() <= level), level, |entry| {
+    for_each_wanted_entry(txn, level, |entry| {
         let count = if txn.get_bytes(&entry)?.is_some() { &mut found_count } else { &mut missing_count };
         *count += 1;
         Ok(())

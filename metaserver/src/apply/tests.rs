@@ -509,6 +509,7 @@ mod bucket_snapshots;
 mod counters;
 mod disks;
 mod expanded_chunks;
+mod finalizing;
 mod imports;
 mod indexes;
 mod ledger;

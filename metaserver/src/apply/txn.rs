@@ -14,6 +14,9 @@ use super::counters::Counters;
 use crate::store::changes::{Change, Changes};
 use crate::store::{Batch, FrozenState, StoreFault};
 
+/// The rows that a walk through a whole table has in memory.
+pub(super) const ROWS_AT_ONCE: usize = 256;
+
 /// A protobuf message as the value of a row.
 pub trait Row: Encodable {
     /// Decodes a stored value; damage is the store's fault.
@@ -224,6 +227,22 @@ impl<'a> Txn<'a> {
         loop {
             let rows = self.scan_prefix_from(prefix, &from, at_once)?;
             rows.iter().try_for_each(|(key, value)| visit(key, value))?;
+            let Some((last, _)) = rows.last() else { return Ok(()) };
+            from = keys::after(last);
+        }
+    }
+
+    /// Like [`Txn::for_each_row`], for a visitor that changes rows.
+    pub(super) fn update_for_each_row<E: From<StoreFault>>(
+        &mut self,
+        prefix: &[u8],
+        at_once: usize,
+        mut visit: impl FnMut(&mut Self, &[u8], &[u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut from = prefix.to_vec();
+        loop {
+            let rows = self.scan_prefix_from(prefix, &from, at_once)?;
+            rows.iter().try_for_each(|(key, value)| visit(self, key, value))?;
             let Some((last, _)) = rows.last() else { return Ok(()) };
             from = keys::after(last);
         }

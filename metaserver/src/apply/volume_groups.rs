@@ -13,7 +13,7 @@ use types::volume::{VolumeName, account_of, split_account};
 
 use super::context::{Applied, Env, refuse};
 use super::indexes;
-use super::txn::Txn;
+use super::txn::{ROWS_AT_ONCE, Row, Txn};
 use super::volume_rows::save;
 
 /// Makes a group, or ends it if the command names no volume.
@@ -79,8 +79,11 @@ pub(super) fn return_if_possible(txn: &Txn<'_>, env: &Env, row: &mut VolumeRow) 
 
 /// Takes all volumes out of the groups of other accounts, when the cluster rises to that level.
 pub(super) fn end_foreign_memberships(txn: &mut Txn<'_>, env: &Env) -> Applied {
-    for row in txn.find(&[table::VOLUME], usize::MAX, |row| Ok(is_in_foreign_group(row)))? {
-        save(txn, env, &mut VolumeRow { group: String::new(), ..row });
-    }
-    Ok(())
+    txn.update_for_each_row(&[table::VOLUME], ROWS_AT_ONCE, |txn, _, value| {
+        let row = VolumeRow::from_bytes(value)?;
+        if is_in_foreign_group(&row) {
+            save(txn, env, &mut VolumeRow { group: String::new(), ..row });
+        }
+        Ok(())
+    })
 }
