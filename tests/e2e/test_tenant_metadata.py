@@ -94,7 +94,8 @@ def test_the_metadatas_disk(server, kind):
     add, last_success = kind(greedy), time.monotonic()
     # The log gives space back now and then, which the account takes too.
     while time.monotonic() < last_success + 3:
-        assert (code := failure_of(add)) in (None, "QuotaExceeded", "DQUOT")
+        code = failure_of(add)
+        assert code in (None, "QuotaExceeded", "DQUOT")
         last_success = last_success if code else time.monotonic()
 
     own = Bucket(modest.principal.s3, "Enabled")
@@ -119,13 +120,19 @@ def test_the_metadatas_disk(server, kind):
 
 def test_an_account_beyond_its_share_adds_no_iam_document_and_can_still_revoke(server):
     greedy, modest = (new_account(server) for _ in range(2))
+    (bucket := Bucket(greedy.s3, "Suspended")).put("key", Tagging="a=1&b=2")
+    Caller(server, greedy).bixi("volume", "create", "disk", "--size", "1m")
     for user in map(str, range(20)):
         greedy.iam.create_user(UserName=user)
         add_padded_policy(greedy.iam, user)
     key = greedy.iam.create_access_key(UserName="0")["AccessKey"]["AccessKeyId"]
     (server.dirs[0].parent / "other").write_bytes(bytes(shutil.disk_usage(server.dirs[0]).free - 60 * MIB))
     wait_for("it is refused", lambda: failure_of(lambda: greedy.iam.create_user(UserName=unique("user"))) == "QuotaExceeded")
+    assert "metadata's disk" in Caller(server, greedy).command("volume", "snapshot", "disk@new").stderr
     modest.iam.create_user(UserName="user")
+    bucket.put_object_tagging(Key="key", Tagging={"TagSet": [{"Key": "a", "Value": "1"}]})
+    bucket.put_public_access_block(PublicAccessBlockConfiguration={"BlockPublicPolicy": True})
+    assert [failure_of(lambda key=key: bucket.delete_object(Key=key)) for key in ("key", "other")] == [None, "QuotaExceeded"]
     greedy.iam.update_access_key(UserName="0", AccessKeyId=key, Status="Inactive")
     for user in map(str, range(20)):
         (name,) = greedy.iam.list_user_policies(UserName=user)["PolicyNames"]
@@ -162,4 +169,5 @@ def test_writes_go_on_after_a_full_disk_has_refused_thousands(server):
     wait_for("writes are refused", lambda: failure_of(lambda: bucket.put("key", b"")))
     assert {failure_of(lambda: bucket.put("key", b"")) for _ in range(1100)} == {"ServiceUnavailable"}
     neighbour.unlink()
-    assert wait_for("there is room", lambda: (code := failure_of(lambda: bucket.put("key"))) != "ServiceUnavailable" and [code]) == [None]
+    wait_for("there is room", lambda: failure_of(lambda: bucket.put("key")) != "ServiceUnavailable")
+    bucket.put("key")

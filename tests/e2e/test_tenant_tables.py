@@ -337,17 +337,19 @@ def hanging_reads(cloud, is_stuck=lambda request: True):
         is_back.set()
 
 
-def test_the_restores_of_cold_data(site, tmp_path):
+@pytest.mark.parametrize(("count", "total_mib"), [(64, 4), (16, 128)])
+def test_the_restores_of_cold_data(site, tmp_path, count, total_mib):
+    body = noise("restored", total_mib * MIB // count)
     greedy, modest = tenants(site)
     with running_cloud(tmp_path) as cloud:
         tier(site, cloud.store, "GLACIER")
         flood, own = Bucket(greedy.principal.s3), Bucket(modest.principal.s3)
-        for number in range(64):
-            flood.put(str(number), BODY[: MIB // 16], StorageClass="GLACIER")
-        holds(site, 4)
+        for number in range(count):
+            flood.put(str(number), body, StorageClass="GLACIER")
+        holds(site, total_mib)
         of_flood = set(cloud.store.sizes("blobs/"))
         own.put("key", BODY[:MIB], StorageClass="GLACIER")
-        holds(site, 5)
+        holds(site, total_mib + 1)
         with hanging_reads(cloud, lambda request: any(request.path.endswith(name) for name in of_flood)) as asked:
             for name in flood.names():
                 flood.restore_object(Key=name, RestoreRequest={"Days": 1})
@@ -355,8 +357,8 @@ def test_the_restores_of_cold_data(site, tmp_path):
             own.restore_object(Key="key", RestoreRequest={"Days": 1})
             wait_for("it is restored", lambda: "expiry-date" in own.head_object(Key="key")["Restore"], 15, pause=0.2)
             assert own.read("key") == BODY[:MIB]
-        holds(site, 5)
-        assert {flood.read(name) for name in flood.names()} == {BODY[: MIB // 16]}
+        holds(site, total_mib + 1)
+        assert {flood.read(name) for name in flood.names()} == {body}
 
 
 def test_the_memory_of_copies(site, tmp_path):
@@ -425,8 +427,8 @@ def test_the_files_of_the_audit_log(tmp_path):
         greedy, modest = tenants(site)
         assert_works(modest)
         for _ in range(2):
-            for number in range(1000):
-                greedy.principal.raw.send("DELETE", "/absent/key", sign=number % 2 == 0)
+            with concurrent.futures.ThreadPoolExecutor(4) as pool:
+                list(pool.map(lambda number: greedy.principal.raw.send("DELETE", f"/absent/{'k' * 1000}", sign=number % 2 == 0), range(1000)))
             wait_for("all files are divided", lambda: not list(log.glob("older/*.jsonl")))
             site.server.kill()
             site.server.start()
@@ -435,3 +437,7 @@ def test_the_files_of_the_audit_log(tmp_path):
         assert records("older/root") and records("older/-") and records(f"older/{greedy.name}")[0]["sequence"] > 1000
         assert sum(path.stat().st_size for path in log.glob("older/*/*")) <= 131072
         assert site.bixi("audit", "verify")["problems"] == []
+        (tmp_path / "bixi.toml").write_text("[audit]\nolder_bytes = 0\n")
+        site.server.kill()
+        site.server.start()
+        wait_for("a lower limit frees the space", lambda: not list(log.glob("older/*/*")))

@@ -20,7 +20,7 @@ use admin_api::audit::AuditRecord;
 use platform::Platform;
 use platform::worker::{Next, Problem, StepResult, Worker};
 
-use self::older::OlderRecords;
+use self::older::DivideOlder;
 use self::writer::LogWriter;
 use crate::audit::config::AuditConfig;
 use crate::audit::trail::Trail;
@@ -35,12 +35,13 @@ const GATHER: Duration = Duration::from_millis(1);
 pub fn start(platform: &Platform, config: &AuditConfig) -> Result<(), String> {
     let Some(dir) = &config.dir else { return Ok(()) };
     let unusable = |error| format!("cannot keep the audit log in {}: {error}", dir.display());
-    let log = Some(LogWriter::open(dir, config).map_err(unusable)?);
+    let log = LogWriter::open(dir, config).map_err(unusable)?;
+    platform.spawn_worker(DivideOlder { platform: platform.clone(), older: Arc::clone(&log.older) });
+    let log = Some(log);
     let trail = config.trail.clone();
     trail.enable();
     record_event(platform, &trail, "server:Start");
     platform.spawn_worker(AuditWorker { platform: platform.clone(), trail, log, batch: Vec::new(), error: None });
-    platform.spawn_worker(OlderRecords::new(platform, dir, config.older_bytes()));
     Ok(())
 }
 

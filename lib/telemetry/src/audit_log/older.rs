@@ -13,6 +13,7 @@ use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use platform::Platform;
@@ -25,83 +26,95 @@ const DIRECTORY: &str = "older";
 const WITHOUT_ACCOUNT: &str = "-";
 /// A file takes at least a block of its file system.
 const BLOCK_BYTES: u64 = 4096;
-/// If more files than this wait to be divided, the next one is deleted, so that they cannot fill the disk.
-const WAITING_MAX: usize = 8;
+/// With more waiting files than this, the log's writer divides them itself, so that they cannot fill the disk.
+const WAITING_MAX: usize = 2;
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// Takes a file out of the log in `dir`, and hands it to the worker. It blocks.
-pub(super) fn retire(dir: &Path, first: u64, older_bytes: u64) -> io::Result<()> {
-    let older = dir.join(DIRECTORY);
-    let has_room = || {
-        DirBuilder::new().recursive(true).mode(0o700).create(&older)?;
-        segments(&older).map(|waiting| waiting.len() < WAITING_MAX)
-    };
-    let path = segment_path(dir, first);
-    // The log must go on even if that directory is unusable.
-    let is_kept = older_bytes >= BLOCK_BYTES
-        && has_room().unwrap_or(false)
-        && std::fs::rename(&path, segment_path(&older, first)).is_ok();
-    if is_kept { Ok(()) } else { std::fs::remove_file(path) }
-}
-
-/// The worker that divides the retired files.
+/// The directory. The log's writer and the worker share it, and all its calls block.
 pub(super) struct OlderRecords {
-    platform: Platform,
+    log_dir: PathBuf,
     dir: PathBuf,
     bytes_max: u64,
-    /// `None` until the directory has been read, and after an error.
-    kept: Option<KeptFiles>,
+    /// `None` until the directory has been read, and after an error. It is locked while files are divided.
+    kept: Mutex<Option<KeptFiles>>,
 }
 
 /// The bytes of each account's files, by their numbers.
 #[derive(Default)]
 struct KeptFiles(BTreeMap<String, BTreeMap<u64, u64>>);
 
-impl OlderRecords {
-    pub(super) fn new(platform: &Platform, log_dir: &Path, bytes_max: u64) -> OlderRecords {
-        OlderRecords { platform: platform.clone(), dir: log_dir.join(DIRECTORY), bytes_max, kept: None }
-    }
+/// The worker that divides the retired files, so that requests need not wait for that.
+pub(super) struct DivideOlder {
+    pub platform: Platform,
+    pub older: Arc<OlderRecords>,
 }
 
-impl Worker for OlderRecords {
+impl Worker for DivideOlder {
     fn name(&self) -> String {
         "audit-older".to_owned()
     }
 
     fn state(&self) -> String {
-        format!("keeps older records of {} accounts", self.kept.as_ref().map_or(0, |kept| kept.0.len()))
+        format!("keeps up to {} bytes of older records", self.older.bytes_max)
     }
 
     async fn step(&mut self) -> StepResult {
-        let dir = self.dir.clone();
-        let bytes_max = self.bytes_max;
-        let kept = self.kept.take();
-        let divided = self.platform.blocking_pool().run(move || divide_waiting(&dir, bytes_max, kept)).await;
-        self.kept = Some(divided.map_err(|error| Problem::new("older audit records are not kept", error, PERIOD))?);
+        let older = Arc::clone(&self.older);
+        let divided = self.platform.blocking_pool().run(move || older.divide_waiting()).await;
+        let named = |error| format!("{}: {error}", self.older.dir.display());
+        divided.map_err(|error| Problem::new("older audit records are not kept", named(error), PERIOD))?;
         Ok(Next::After(PERIOD))
     }
 }
 
-fn divide_waiting(dir: &Path, bytes_max: u64, kept: Option<KeptFiles>) -> io::Result<KeptFiles> {
-    if !dir.try_exists()? {
-        return Ok(KeptFiles::default());
+impl OlderRecords {
+    pub fn new(log_dir: &Path, bytes_max: u64) -> OlderRecords {
+        OlderRecords { log_dir: log_dir.to_owned(), dir: log_dir.join(DIRECTORY), bytes_max, kept: Mutex::default() }
     }
-    let mut kept = kept.map_or_else(|| KeptFiles::read(dir), Ok)?;
-    while let Some(&first) = segments(dir)?.first() {
-        let path = segment_path(dir, first);
-        for (account, text) in lines_by_account(&path)? {
-            write_durably(&dir.join(&account), first, &text)?;
-            kept.note(account, first, text.len() as u64);
+
+    /// Takes a file out of the log. If it cannot be kept it is deleted, because the log must go on.
+    pub fn retire(&self, first: u64) -> io::Result<()> {
+        let path = segment_path(&self.log_dir, first);
+        if self.bytes_max >= BLOCK_BYTES {
+            match self.make_room().and_then(|()| std::fs::rename(&path, segment_path(&self.dir, first))) {
+                Ok(()) => return Ok(()),
+                Err(error) => tracing::warn!(%error, dir = %self.dir.display(), "older audit records are not kept"),
+            }
         }
-        File::open(dir)?.sync_all()?;
-        std::fs::remove_file(path)?;
-        kept.shrink_to(dir, bytes_max)?;
+        std::fs::remove_file(path)
     }
-    Ok(kept)
+
+    fn make_room(&self) -> io::Result<()> {
+        DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
+        if segments(&self.dir)?.len() < WAITING_MAX { Ok(()) } else { self.divide_waiting() }
+    }
+
+    fn divide_waiting(&self) -> io::Result<()> {
+        let dir = &self.dir;
+        let mut known = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        if !dir.try_exists()? {
+            *known = None;
+            return Ok(());
+        }
+        let mut kept = known.take().map_or_else(|| KeptFiles::read(dir, self.bytes_max), Ok)?;
+        for first in segments(dir)? {
+            let path = segment_path(dir, first);
+            for (account, text) in lines_by_account(&path)? {
+                write_durably(&dir.join(&account), first, &text)?;
+                kept.note(account, first, text.len() as u64);
+            }
+            File::open(dir)?.sync_all()?;
+            std::fs::remove_file(path)?;
+            kept.shrink_to(dir, self.bytes_max)?;
+        }
+        *known = Some(kept);
+        Ok(())
+    }
 }
 
 impl KeptFiles {
-    fn read(dir: &Path) -> io::Result<KeptFiles> {
+    /// Deletes what is beyond the limit, which may have been lowered.
+    fn read(dir: &Path, bytes_max: u64) -> io::Result<KeptFiles> {
         let mut kept = KeptFiles::default();
         for entry in std::fs::read_dir(dir)? {
             let path = entry?.path();
@@ -109,10 +122,10 @@ impl KeptFiles {
                 continue;
             };
             for first in segments(&path)? {
-                kept.note(account.to_owned(), first, segment_path(&path, first).metadata()?.len());
+                kept.note(account.to_owned(), first, segment_path(&path, first).symlink_metadata()?.len());
             }
         }
-        Ok(kept)
+        kept.shrink_to(dir, bytes_max).map(|()| kept)
     }
 
     fn note(&mut self, account: String, first: u64, len: u64) {

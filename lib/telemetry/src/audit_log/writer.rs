@@ -7,18 +7,20 @@ use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use admin_api::audit::AuditRecord;
 
 use super::chain::{Anchor, ChainLink};
 use super::files::{HEAD, LogHead, lines, segment_path, segments};
-use super::older;
+use super::older::OlderRecords;
 use crate::audit::config::AuditConfig;
 
 /// The one writer of a directory. All its calls block.
 pub struct LogWriter {
     dir: PathBuf,
     config: AuditConfig,
+    pub(super) older: Arc<OlderRecords>,
     head: LogHead,
     /// Locked as long as the writer lives.
     head_file: File,
@@ -53,7 +55,8 @@ impl LogWriter {
         head.write(&head_file)?;
         head_file.sync_all()?;
         let file = open_segment(dir, continued.unwrap_or(head.last.sequence + 1))?;
-        Ok(LogWriter { dir: dir.to_owned(), config: config.clone(), head, head_file, file, undo_len: None })
+        let older = Arc::new(OlderRecords::new(dir, config.older_bytes()));
+        Ok(LogWriter { dir: dir.to_owned(), config: config.clone(), older, head, head_file, file, undo_len: None })
     }
 
     /// Numbers the records and makes them durable. After an error, call it again with the same records.
@@ -90,7 +93,7 @@ impl LogWriter {
         }
         self.head.write(&self.head_file)?;
         self.head_file.sync_data()?;
-        all[..excess].iter().try_for_each(|first| older::retire(&self.dir, *first, self.config.older_bytes()))?;
+        all[..excess].iter().try_for_each(|first| self.older.retire(*first))?;
         self.file = open_segment(&self.dir, next)?;
         Ok(())
     }

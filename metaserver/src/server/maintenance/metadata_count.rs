@@ -23,6 +23,7 @@ use crate::store::{FrozenState, StoreFault};
 const PAGE_ROWS: usize = 20_000;
 /// After a pass the worker rests for this many times as long as the pass took, unless a quarter of the free space goes meanwhile.
 const REST_FACTOR: u32 = 10;
+const ROW_OVERHEAD_BYTES: u64 = 12;
 /// About what a bucket or a volume takes with its index entries while it is empty.
 const EMPTY_RESOURCE_BYTES: u64 = 256;
 
@@ -137,9 +138,10 @@ async fn count(context: &Context) -> Result<BytesOfTenants, StoreFault> {
 /// The trash counts too, and so does a clone that is being filled.
 fn find_tenants(txn: &Txn<'_>) -> Result<Tenants, StoreFault> {
     let mut tenants = Tenants::new();
-    for entry in account_storage::of_buckets(txn)? {
+    account_storage::for_each_bucket(txn, &mut |entry| {
         tenants.insert((OwnerKind::Bucket, entry.bucket.id), entry.bucket.owner);
-    }
+        Ok(())
+    })?;
     account_storage::for_each_charged_volume(txn, None, |row, _| {
         tenants.insert((OwnerKind::Volume, row.id), account_of(&row.name).to_owned());
     })?;
@@ -160,6 +162,7 @@ fn add_page(
 ) -> Result<Option<Vec<u8>>, StoreFault> {
     let mut next = Some(from);
     let mut row_count = 0;
+    let mut last_key = Vec::new();
     while let Some(from) = next.take_if(|_| row_count < PAGE_ROWS) {
         let mut fault = Ok(());
         state.scan(&from, Some(&[counted.table + 1]), &mut |key, value| {
@@ -169,12 +172,15 @@ fn add_page(
                 next = keys::after_prefix(prefix);
                 return false;
             };
-            add(sums, tenant, (key.len() + value.len()) as u64);
+            // The store does not repeat the start that a key shares with the one before.
+            let shared_len = key.iter().zip(&last_key).take_while(|(own, other)| own == other).count();
+            key.clone_into(&mut last_key);
+            add(sums, tenant, (key.len() - shared_len + value.len()) as u64 + ROW_OVERHEAD_BYTES);
             if counted.table == table::UPLOAD {
                 let parts = parts_of(key);
-                fault = state.scan(&parts, keys::after_prefix(&parts).as_deref(), &mut |key, value| {
+                fault = state.scan(&parts, keys::after_prefix(&parts).as_deref(), &mut |_, value| {
                     row_count += 1;
-                    add(sums, tenant, (key.len() + value.len()) as u64);
+                    add(sums, tenant, value.len() as u64 + ROW_OVERHEAD_BYTES);
                     true
                 });
             }
@@ -221,12 +227,12 @@ mod tests {
                 keys::snapshot(VolumeId(id), 1),
                 keys::entity(id, "user/ann"),
             ];
-            all.extend((0..object_count).map(|number| keys::object(Partition(0), bucket, &number.to_string())));
+            all.extend((0..object_count).map(|number| keys::object(Partition(0), bucket, &format!("{number:0900}"))));
             all
         };
         let rows = [keys_of(1, 3), keys_of(2, 3 * PAGE_ROWS), keys_of(3, PAGE_ROWS + 1)];
         let store = StateStore::in_memory(MemoryStore::default());
-        store.write(&rows.concat().into_iter().map(|key| (key, Some(vec![0; 7]))).collect()).expect("write");
+        store.write(&rows.concat().into_iter().map(|key| (key, Some(vec![0; 100]))).collect()).expect("write");
         let mut tenants = Tenants::new();
         for kind in [OwnerKind::Bucket, OwnerKind::Volume, OwnerKind::Account] {
             tenants.extend([((kind, 1), "anna".to_owned()), ((kind, 3), "bob".to_owned())]);
@@ -238,8 +244,10 @@ mod tests {
                 next = add_page(&store, counted, from, &tenants, &mut sums).expect("read");
             }
         }
-        let bytes_of = |keys: &[Vec<u8>]| keys.iter().map(|key| key.len() as u64 + 7).sum::<u64>();
-        assert_eq!(Vec::from_iter(sums.into_values()), [bytes_of(&rows[0]), bytes_of(&rows[2])]);
+        assert_eq!(Vec::from_iter(sums.keys()), ["anna", "bob"]);
+        // Each has a value of 100 bytes, and only the first object's long key counts in full.
+        assert!((11 * 112 + 900..12 * 112 + 1000).contains(&sums["anna"]), "{sums:?}");
+        assert_eq!(sums["bob"] / rows[2].len() as u64, 113);
         assert!(store.rows_read() < 2 * PAGE_ROWS as u64);
     }
 }

@@ -86,9 +86,11 @@ fn refusal_in_terms_of(body: &Body, account: &str) -> Outcome {
         Body::ChangeTree(_) | Body::ChangePath(_) | Body::ManageTree(_) | Body::ManageFlatSnapshots(_) => {
             Outcome::refused(Refusal::Tree(Errno::Quota), sentence)
         }
-        Body::CreateVolume(_) | Body::CloneVolume(_) | Body::WantSnapshot(_) | Body::RequestSnapshots(_) => {
-            Outcome::refused(Refusal::Quota, sentence)
-        }
+        Body::CreateVolume(_)
+        | Body::CloneVolume(_)
+        | Body::WantSnapshot(_)
+        | Body::TakeSnapshot(_)
+        | Body::RequestSnapshots(_) => Outcome::refused(Refusal::Quota, sentence),
         // Gateways put this into the sentence "The quota of ... is used up."
         _ => Outcome::refused(Refusal::Quota, format!("account {account} on the metadata's disk")),
     }

@@ -10,6 +10,7 @@ use client::blob::remote::RemotePiece;
 use futures_util::future::{LocalBoxFuture, try_join, try_join4};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use mirror::context::SiteContext;
+use platform::fair_budget::{FairBudget, Holder};
 use platform::worker::{Next, Problem, StepResult, Worker};
 use proto::class;
 use proto::outcome::{Progress, Registered};
@@ -33,6 +34,8 @@ use crate::remote_metadata::RemoteMetadata;
 const PIECES_AT_ONCE: usize = 4;
 /// The pieces in memory, in MiB for each direction. While it is encrypted, a piece takes twice that.
 const MEMORY_MIB: usize = 96;
+/// An account that fetches so much takes this many times what it leaves to others.
+const FETCH_FACTOR: usize = 3;
 
 struct Mover<'a> {
     site: &'a SiteContext,
@@ -40,7 +43,8 @@ struct Mover<'a> {
     pieces: &'a Pieces,
     /// One for each direction, so that a restore does not wait for moves.
     move_memory: Semaphore,
-    fetch_memory: Semaphore,
+    /// Each account that restores has a share, and so has all that comes back for good.
+    fetch_memory: FairBudget,
 }
 
 /// A step has succeeded if the transfers have run for this long.
@@ -83,7 +87,8 @@ async fn work(lease: Rc<Lease>) -> Result<Infallible> {
     let row = lease.row();
     let pieces =
         Pieces::new(lease.open(&row).await?, secrets.open_data_key(&row.sealed_blob_key).await?, site.cluster());
-    let [move_memory, fetch_memory] = [MEMORY_MIB; 2].map(Semaphore::new);
+    let move_memory = Semaphore::new(MEMORY_MIB);
+    let fetch_memory = FairBudget::with_factor(MEMORY_MIB / FETCH_FACTOR * (FETCH_FACTOR + 1), FETCH_FACTOR);
     let mover = Mover { site, meta, pieces: &pieces, move_memory, fetch_memory };
     let cleaner = Cleaner::new(site, meta, &pieces);
     let problems: [RefCell<String>; 3] = Default::default();
@@ -173,7 +178,7 @@ impl Mover<'_> {
             let mut writer = objects.writer_in(partition_of(entry), &objects.cluster().await?, class);
             writer.forbid_inline();
             for piece in (0..place.piece_count()).map(|index| RemotePiece { place, index }) {
-                let _memory = self.fetch_memory.acquire_many(mib_of(piece)).await;
+                let _memory = self.fetch_memory.take(Holder::Tenant(entry.account), mib_of(piece) as usize).await;
                 writer.write(self.pieces.read(piece, piece.range()).await?).await?;
             }
             let (written, pins) = writer.finish().await?;
