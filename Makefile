@@ -2,19 +2,20 @@
 #
 #   make run      install what is lacking, build, start the all-in-one server on ./data
 #   make test     install what is lacking, then what every change must pass: the same as .ci/run
-#   make test-long  all other tests, in parts; goes on with those that have not passed on this tree. PART=files runs one, CHANGED=REV those that a change touches, LIST=1 shows them, AGAIN=1 repeats
+#   make release-check  all that a release must pass, on one commit; goes on after an interruption, and ends with a record. LIST=1 shows that, AGAIN=1 begins anew
+#   make test-long  every test there is, in parts; goes on with those that have not passed on these files. PART=files runs one, CHANGED=REV those that a change touches, LIST=1 shows them, AGAIN=1 repeats
 #   make unit     CRATE=metaserver runs the unit tests of one crate on the quick build; TEST=word only those with that in their name
 #   make e2e      TEST=tests/e2e/test_trash.py::NAME runs one test, or a file, against the quick build of the program
 #   make seed     SEED=s replays one seed of the simulator on the quick build; takes the workloads of `make sim`
-#   make test-times  writes the times of the last `make test` to tests/times.txt, whose sum has a budget
+#   make test-times  writes the times of the last `make test` and of the last long tests to tests/times.txt, whose sum has a budget
 #   make build    the program, at $(CARGO_TARGET_DIR)/release/bixi; PROFILE=dist builds it as it is shipped
 #   make quick    the quick build of the program, incremental and not optimised, at $(CARGO_TARGET_DIR)/quick/release/bixi
 #   make deb      a Debian package, in ./packages, of the profile dist: every crate is compiled anew and optimised
 #   make tarball  the same for any Linux with glibc 2.31 or later: a static program with units and manual. ARCH=arm64 builds either for ARM
 #   make sim      SEEDS=n seeds of the simulator; SEED=s replays one; VOLUMES=1 works on volumes, FILES=1 on files, VERSIONS=1 on versions and locks, EDITS=1 on renames and appends, REACTORS=1 with several reactors, NODES=1 with whole nodes that found and join, RECOVERY=1 with the metadata lost and recovered, HOSTS=1 with NVMe hosts and deleted exports, NFS=1 with NFS clients that change their gateway, SITES=1 with two paired sites, REMOTES=1 with backups and replicas in an S3 store, COLD=1 with files that move there, SPACE=1 with compaction and compression on full disks, BUSY=1 with more load than links and processors carry, SECTORS=1 with one damaged sector
 #   make sim-mixed  SEEDS=n seeds in which nodes run the newest release of tests/previous-revision, are upgraded and go back
-#   make soak     HOURS=n of faults on real processes, disks and networks, with a report
-#   make sim-mutants  hunts every injected bug, MUTANT_SEEDS seeds each, tries it in UNAIMED_SEEDS ordinary seeds, and writes docs/internals/injected-bugs.md
+#   make soak     HOURS=n of faults on real processes, disks and networks, with a report; then the parts of endurance: a pool that is overwritten ten times, ARM and `cargo install`
+#   make sim-mutants  hunts every injected bug, MUTANT_SEEDS seeds each, tries it in UNAIMED_SEEDS ordinary seeds, writes docs/internals/injected-bugs.md, and pins the seeds that found them
 #   make figures  the promises that name a figure, asserted on this machine, which must do nothing else (25 minutes)
 #   make scale    the leader's planning over 10,000 disks, and four nodes with fabricated full disks; writes docs/internals/scale.md
 #   make counts   commits, rows, bytes and instructions for each operation; fails above their budgets (as root)
@@ -84,13 +85,15 @@ FIRST_SEED ?= 1
 FUZZ_SMOKE_SECONDS ?= 5
 # Most tests wait more than they work. xtask/time_budget.py reckons with this number.
 TEST_WORKERS ?= 6
-LONG_TEST_WORKERS ?= 3
+# The most files of long tests that run at once. Beyond three, one starts only while the processors have time to spare.
+LONG_TEST_WORKERS ?= 8
 # These narrow a run, so they come from the command line only and never from the environment.
 export TEST :=
 export CRATE :=
 PART :=
 CHANGED :=
 LIST :=
+KIND :=
 
 # With a cache outside the checkout, so that not every worker compiles all tests anew.
 PYTEST := PYTHONDONTWRITEBYTECODE= PYTHONPYCACHEPREFIX="$(abspath $(CARGO_TARGET_DIR))/python" "$(VENV)/bin/pytest" -c tests/pytest.ini
@@ -124,7 +127,7 @@ else ifeq ($(filter $(ARCH),$(OWN_ARCH) $(shell uname -m)),)
 $(error This machine cannot build for ARCH=$(ARCH). It builds for $(sort $(OWN_ARCH) arm64))
 endif
 
-.PHONY: help setup rocksdb build quick faultdev posix-suites run test test-long check ruff mypy console console-tools collect programs bench-programs test-programs unit clusters long-test-programs unit-long clusters-long fuzz-smoke sim-smoke sim-run seed e2e e2e-needs e2e-parallel e2e-alone e2e-long budget test-times sim mixed-program sim-mixed sim-mutants previous soak figures counters counts scale bench fuzz venv guest clean-data deb tarball static arm-programs arm-static clients compare compare-files compare-nfs compare-volumes compare-sick compare-space compare-sites compare-backups compare-cold compare-renames
+.PHONY: help setup rocksdb build quick faultdev posix-suites run test test-long release-check check ruff mypy console console-tools collect programs bench-programs test-programs unit clusters long-test-programs unit-long clusters-long fuzz-smoke sim-smoke sim-run seed e2e e2e-needs e2e-parallel e2e-alone e2e-long budget test-times sim mixed-program sim-mixed sim-mutants previous soak figures counters counts scale bench fuzz venv guest clean-data deb tarball static arm-programs arm-static clients compare compare-files compare-nfs compare-volumes compare-sick compare-space compare-sites compare-backups compare-cold compare-renames
 
 help:
 	@sed -n 's/^#   //p' Makefile
@@ -221,11 +224,17 @@ budget:
 	@"$(PYTHON)" xtask/time_budget.py check "$(REPORTS)"
 
 test-times:
-	@"$(PYTHON)" xtask/time_budget.py record "$(REPORTS)"
+	@"$(PYTHON)" xtask/time_budget.py record-long "$(LONG_NOTES)"
+	"$(PYTHON)" xtask/time_budget.py record "$(REPORTS)"
+
+LONG_NOTES := $(CARGO_TARGET_DIR)/test-long
+LONG_FLAGS = "$(LONG_NOTES)" --workers=$(LONG_TEST_WORKERS) --tests-need=e2e-needs $(if $(AGAIN),--again) $(if $(LIST),--list)
 
 test-long: $(if $(LIST),,setup)
-	@"$(PYTHON)" xtask/long_tests.py "$(CARGO_TARGET_DIR)/test-long" --part="$(PART)" --changed="$(CHANGED)" \
-	  $(if $(AGAIN),--again) $(if $(LIST),--list)
+	@exec "$(PYTHON)" xtask/long_tests.py $(LONG_FLAGS) --part="$(PART)" --changed="$(CHANGED)"
+
+release-check: $(if $(LIST),,setup)
+	@exec "$(PYTHON)" xtask/release_check.py $(LONG_FLAGS)
 
 check: rocksdb
 	@$(RESTORE)
@@ -273,11 +282,11 @@ long-test-programs: rocksdb
 	@$(call build_tests,$(LONG_UNIT_TESTS))
 
 unit-long: long-test-programs
-	@xtask/rust_tests.sh long $(LONG_UNIT_TESTS)
+	@$(REPORT) xtask/rust_tests.sh long $(LONG_UNIT_TESTS)
 
 clusters-long: rocksdb
 	@$(call build_tests,$(CLUSTER_TESTS))
-	xtask/rust_tests.sh long $(CLUSTER_TESTS)
+	$(REPORT) xtask/rust_tests.sh long $(CLUSTER_TESTS)
 
 fuzz-smoke: programs
 	"$(BIN_FUZZ)" --seed $(FIRST_SEED) --seconds $(FUZZ_SMOKE_SECONDS)
@@ -295,6 +304,7 @@ sim-smoke: programs
 	"$(BIN_SIM)" --from $(FIRST_SEED) --seconds $$(($(SIM_SECONDS) / 10)) --versions
 	"$(BIN_SIM)" --from $(FIRST_SEED) --seconds $$(($(SIM_SECONDS) / 10)) --busy
 	"$(BIN_SIM)" --from $(FIRST_SEED) --seconds $$(($(SIM_SECONDS) / 10)) --sectors
+	"$(BIN_SIM)" --from $(FIRST_SEED) --seconds $$(($(SIM_SECONDS) / 10)) --nfs
 
 # The simulator of `make test` with any flags, for parts of `make test-long`.
 sim-run: programs
@@ -366,13 +376,13 @@ export PATH="$(CLIENTS)/conda/bin:$$PATH:$(CLIENTS)/orchestrators/bin" NODE_PATH
 endef
 
 # The tests marked `long` in the files TEST. Their part in tests/parts.toml names what else they need; without TEST, all run.
-# pytest ends with 5 if the files have no test of a kind.
+# The queue of `make test-long` runs one KIND of one file, in one process. pytest ends with 5 if the files have no test of a kind.
 e2e-long: e2e-needs $(if $(TEST),,posix-suites previous clients static arm-programs)
 	@$(FIND_CLIENTS)
 	failed=0
-	run() { $(PYTEST) "$$@" $(or $(TEST),tests) || [ $$? = 5 ] || failed=1; }
-	run -n $(LONG_TEST_WORKERS) $(BY_FILE) -m "long and not alone" --junitxml="$(REPORTS)/long-parallel.xml"
-	run -m "long and alone" --junitxml="$(REPORTS)/long-alone.xml"
+	run() { [ "$(or $(KIND),$$1)" != "$$1" ] || $(PYTEST) --junitxml="$(REPORTS)/long-$$1.xml" "$${@:2}" $(ARGS) $(or $(TEST),tests) || [ $$? = 5 ] || failed=1; }
+	run parallel -m "long and not alone" $(if $(KIND),,-n 3 $(BY_FILE))
+	run alone -m "long and alone"
 	exit $$failed
 
 # The released programs, for tests/e2e/test_upgrade.py and test_rolling_upgrade.py: some minutes each, once.
@@ -381,7 +391,10 @@ previous: rocksdb
 
 # Every variant of every fault, over and over, with another seed each time.
 soak: setup programs faultdev venv previous
-	"$(VENV)/bin/python" tests/soak.py --hours $(HOURS) $(ARGS)
+	failed=0
+	"$(VENV)/bin/python" tests/soak.py --hours $(HOURS) $(ARGS) || failed=1
+	$(if $(ARGS),,"$(PYTHON)" xtask/long_tests.py $(LONG_FLAGS) --endurance --again || failed=1)
+	exit $$failed
 
 # What `make test` only tries or prints, because the figures need an otherwise idle machine.
 figures: setup programs faultdev venv
@@ -455,7 +468,7 @@ sim-mixed: mixed-program
 
 sim-mutants: setup programs
 	@"$(BIN_SIM)" --mutants $(MUTANT_SEEDS) --unaimed-seeds $(UNAIMED_SEEDS) \
-	  $(if $(BUG),--injected $(BUG),--report docs/internals/injected-bugs.md)
+	  $(if $(BUG),--injected $(BUG),--report docs/internals/injected-bugs.md --write-seeds tests/simulator/injected-seeds.txt)
 
 # The machine must do nothing else. SEED=s draws other placements for the planning, and ARGS go to it;
 # CLUSTER_ARGS go to benches/scale/run.py, whose --help lists the sizes.

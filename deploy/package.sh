@@ -37,7 +37,7 @@ stage() { # PREFIX: what both packages hold
   "${run[@]}" completions bash >"$1/share/bash-completion/completions/bixi"
   "${run[@]}" completions zsh >"$1/share/zsh/vendor-completions/_bixi"
   "${run[@]}" completions fish >"$1/share/fish/vendor_completions.d/bixi.fish"
-  cp -r --no-preserve=mode "$deploy"/../{README.md,docs} "$deploy" "$1/share/doc/bixi/"
+  cp -r --no-preserve=mode "$deploy"/../{README.md,CHANGELOG.md,docs} "$deploy" "$1/share/doc/bixi/"
   install -m 644 "$deploy/../LICENSE" "$1/share/doc/bixi/copyright"
 }
 

@@ -10,7 +10,7 @@ import pytest
 from guest import prepare
 from harness import RELEASES, previous_program
 
-pytest_plugins = ["hangs", "scratch", "skips"]
+pytest_plugins = ["hangs", "long_reports", "scratch", "skips"]
 
 LINES = 40
 # Those of `make guest`, if they are there, go before the machine's.

@@ -89,7 +89,9 @@ def ports_of(worker: int, workers: int) -> range:
     return PORTS[worker::workers]
 
 
-WORKER, WORKERS = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0")[2:]), int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
+XDIST_SLOT = f"{os.environ.get('PYTEST_XDIST_WORKER', 'gw0')[2:]}/{os.environ.get('PYTEST_XDIST_WORKER_COUNT', '1')}"
+# The queue of the long tests starts one pytest for each file.
+WORKER, WORKERS = map(int, os.environ.get("BIXI_TEST_SLOT", XDIST_SLOT).split("/"))
 MY_PORTS = ports_of(WORKER, WORKERS)
 # Each worker's clusters have ports of their own too: a killed process does not hold its port.
 MY_DEV_PORTS = f"{24_000 + 8000 * WORKER // WORKERS}-{24_000 + 8000 * (WORKER + 1) // WORKERS - 1}"

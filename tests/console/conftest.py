@@ -1,15 +1,28 @@
 """Chromium and servers for the console's tests. Every test also fails on a script error or a request to another host."""
 
+import os
+
 import pytest
 
 import harness
 from browser_tab import Tab, chromium_path, launched, new_context
+from own_network import own_network
 
 
 def pytest_itemcollected(item):
     """Chromium aborts its requests whenever an interface of the machine changes, and tests/faults creates some."""
-    if "browser" in item.fixturenames:
+    if "browser" in item.fixturenames and os.geteuid() != 0:
         item.add_marker(pytest.mark.alone)
+
+
+@pytest.fixture(scope="module", autouse=True)
+def network():
+    """Root can give Chromium and its servers a network whose interfaces never change."""
+    if os.geteuid() != 0:
+        yield
+        return
+    with own_network():
+        yield
 
 
 @pytest.fixture(scope="module")

@@ -89,10 +89,8 @@ def test_pool_at_four_fifths_that_is_overwritten_takes_at_most_two_raw_bytes_for
         churn.check()
 
 
-@pytest.mark.alone
-@pytest.mark.timeout(3600)
-def test_ten_times_the_pool_is_written_at_four_fifths_while_a_disk_is_lost(tmp_path):
-    with pool(tmp_path, [2560] * 3, "copies:2") as site, Tree(site.server) as tree, contextlib.ExitStack() as attachment:
+def churn_while_a_disk_is_lost(tmp_path, disk_mib: int, times_the_pool: int) -> None:
+    with pool(tmp_path, [disk_mib] * 3, "copies:2") as site, Tree(site.server) as tree, contextlib.ExitStack() as attachment:
         # What two disks can store with two copies.
         pool_bytes = space(site)["total_bytes"] // 3
         each_bytes = pool_bytes * 4 // 5 // 3
@@ -102,7 +100,7 @@ def test_ten_times_the_pool_is_written_at_four_fifths_while_a_disk_is_lost(tmp_p
 
         def churn_half() -> None:
             with concurrent.futures.ThreadPoolExecutor(len(churns)) as threads:
-                list(threads.map(lambda churn: churn.run(pool_bytes * 5 // 3), churns))
+                list(threads.map(lambda churn: churn.run(pool_bytes * times_the_pool // 6), churns))
 
         churn_half()
         attachment.close()
@@ -117,3 +115,7 @@ def test_ten_times_the_pool_is_written_at_four_fifths_while_a_disk_is_lost(tmp_p
         for churn in churns:
             churn.check()
         site.assert_sound()
+
+
+def test_the_pool_is_written_once_more_at_four_fifths_while_a_disk_is_lost(tmp_path):
+    churn_while_a_disk_is_lost(tmp_path, 2560, 1)

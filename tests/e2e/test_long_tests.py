@@ -1,4 +1,4 @@
-"""`make test-long`: its runner on a tiny project, and the real table of parts."""
+"""`make test-long` and `make release-check`: their runners on a tiny project, and the real table of parts."""
 
 import pathlib
 import re
@@ -11,7 +11,7 @@ import pytest
 CHECKOUT = pathlib.Path(__file__).parents[2]
 sys.path.insert(0, str(CHECKOUT / "xtask"))
 
-import long_tests
+from parts import read_parts, touched, with_importers
 
 PROJECT = {
     "tests/parts.toml": """
@@ -20,8 +20,9 @@ PROJECT = {
         files = { about = "", tests = ["files/test_*.py"], sources = ["gateway/*"] }
     """,
     # A file `during-GOAL` beside the project holds what happens while that goal runs.
-    "Makefile": "short seeds e2e-long:\n\t@echo ran $@ $(FROM) $(TEST) $(SEED); [ ! -e ../during-$@ ] || sh ../during-$@\n"
-    f"test-long:\n\t@{sys.executable} {CHECKOUT}/xtask/long_tests.py ../notes $(FLAGS)\n",
+    "Makefile": "short seeds e2e-long:\n\t@echo ran $@ $(FROM) $(TEST) $(KIND) $(SEED); [ ! -e ../during-$@ ] || sh ../during-$@\n"
+    f"test-long:\n\t@{sys.executable} {CHECKOUT}/xtask/long_tests.py ../notes $(FLAGS)\n"
+    f"release-check:\n\t@{sys.executable} {CHECKOUT}/xtask/release_check.py ../notes $(FLAGS)\n",
     "tests/files/test_one.py": "",
     "gateway/mount.rs": "fn mount() {}",
     ".gitignore": "ignored",
@@ -48,12 +49,18 @@ class Project:
         self.git("add", "--all")
         self.git("commit", "--message=t")
 
-    def ran(self, flags="", *variables, good=True):
-        argv = ["make", "test-long", f"FLAGS={flags}", *variables]
+    def ran(self, flags="", *variables, good=True, goal="test-long"):
+        argv = ["make", goal, f"FLAGS={flags}", *variables]
         done = subprocess.run(argv, cwd=self.root, capture_output=True, text=True, check=False, start_new_session=True)
         self.said = done.stdout + done.stderr
         assert (done.returncode == 0) == good, self.said
         return re.findall(r"^ran (\S+)", done.stdout, re.MULTILINE)
+
+    def checked(self, flags="", good=True):
+        return self.ran(flags, good=good, goal="release-check")
+
+    def files_that_ran(self):
+        return re.findall(r"^ran e2e-long tests/files/test_(\w+)\.py (\w+)", self.said, re.MULTILINE)
 
 
 @pytest.fixture
@@ -86,6 +93,64 @@ def test_a_pass_belongs_to_the_content_of_the_files(project):
     project.commit()
     project.write("ignored")
     assert project.ran() == []
+
+
+def test_a_file_of_tests_runs_again_only_if_it_or_what_it_imports_or_the_product_has_changed(project):
+    project.write("tests/files/test_two.py", "from test_one import helper")
+    project.ran()
+    for changed, files in [("README.md", []), ("tests/files/test_one.py", ["one", "two"]), ("tests/files/test_two.py", ["two"]), ("x.rs", ["one", "two"])]:
+        project.write(changed)
+        assert ("seeds" in project.ran()) == (changed == "x.rs")
+        assert sorted(name for name, _ in project.files_that_ran()) == files
+
+
+def test_files_run_side_by_side_the_longest_first_and_those_marked_alone_afterwards(project):
+    for name in ("two", "three", "new"):
+        project.write(f"tests/files/test_{name}.py")
+    project.write("tests/times.txt", "".join(f"long-parallel {seconds} 1 files.test_{name}::test 1\n" for name, seconds in [("one", 5), ("two", 50), ("three", 9)]))
+    project.write("../during-e2e-long", '[ "$TEST" != tests/files/test_two.py ] || touch "$REPORTS/has-alone"')
+    project.ran("--part files --workers 1")
+    assert project.files_that_ran() == [*((name, "parallel") for name in ("new", "two", "three", "one")), ("two", "alone")]
+    # Each waits until three have begun.
+    project.write("../during-e2e-long", 'touch ../begun-$$; until [ "$(ls ../begun-* | wc -l)" -ge 3 ]; do sleep 0.02; done')
+    assert len(project.ran("--part files --again")) == 4
+
+
+def test_the_check_of_a_release_goes_on_after_a_kill_and_ends_with_one_record(project):
+    project.write("tests/parts.toml", PROJECT["tests/parts.toml"] + 'slow = { about = "", make = ["seeds", "FROM=slow"], endurance = true }')
+    assert project.checked(good=False) == [] and "differs from its commit" in project.said
+    project.commit()
+    project.write("../during-seeds", "kill -KILL 0")
+    assert project.checked(good=False) == ["short", "seeds"]
+    project.write("../during-seeds", "true")
+    assert project.checked() == ["seeds", "e2e-long"] and "its part slow on no commit" in project.said
+    assert project.ran("--endurance") == ["seeds"]
+    commit = subprocess.check_output(["git", "rev-parse", "HEAD"], cwd=project.root, text=True).strip()
+    assert project.checked() == []
+    record = (project.root / "../notes/releases" / commit / "record.txt").read_text()
+    assert all(text in record for text in (f"commit   {commit}", f"its part slow on {commit}", "long tests in one queue", ": PASSED"))
+    project.write("README.md")
+    project.commit()
+    assert project.checked() == ALL
+
+
+def test_a_failure_stays_in_the_record_of_its_commit_and_a_skip_does_not(project):
+    report = 'echo "<a><testcase classname=\'files.test_one\' name=\'test_it\'>{}</testcase></a>" >"$REPORTS/long-parallel.xml"'
+    project.write("../during-e2e-long", report.format("<skipped/>"))
+    assert project.checked(good=False) == ALL and "SKIPPED 1" in project.said
+    project.write("../during-e2e-long", report.format("<failure/>") + "; false")
+    assert project.checked(good=False) == ["e2e-long"]
+    project.write("../during-e2e-long", report.format(""))
+    assert project.checked(good=False) == [] and "files.test_one::test_it" in project.said and "NOT PASSED" in project.said
+    assert project.checked("--again") == ALL
+
+
+def test_a_promise_whose_test_has_not_run_fails_the_check_of_a_release(project):
+    project.write("../during-e2e-long", 'echo "<a><testcase classname=\'files.test_one\' name=\'test_it[1]\'/></a>" >"$REPORTS/long-parallel.xml"')
+    project.write("docs/internals/semantics.md", "| first | `test_it` |\n| second | `test_one.py`, `test_other` |\n| third | `test_other` |\n")
+    project.commit()
+    project.checked(good=False)
+    assert re.findall(r"shows the promise: (\w+)", project.said) == ["third"]
 
 
 def test_a_part_during_which_files_change_has_not_passed(project):
@@ -135,7 +200,7 @@ def test_a_misspelt_name_runs_nothing_and_fails(project, flags, said):
 @pytest.fixture
 def parts(monkeypatch):
     monkeypatch.chdir(CHECKOUT)
-    return long_tests.read_parts()
+    return read_parts()
 
 
 def test_every_file_of_tests_belongs_to_exactly_one_part(parts):
@@ -166,5 +231,5 @@ def test_each_long_test_of_rust_is_in_the_package_that_the_list_names():
 
 
 def test_a_changed_test_touches_the_parts_that_import_it(parts):
-    touched = long_tests.touched(parts, long_tests.with_importers({"tests/files/test_one_mount.py"}))
-    assert {"short", "files", "file-suites"} <= {part.name for part in touched} and touched != parts
+    chosen = touched(parts, with_importers({"tests/files/test_one_mount.py"}))
+    assert {"short", "files", "file-suites"} <= {part.name for part in chosen} and chosen != parts

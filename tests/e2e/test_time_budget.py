@@ -72,3 +72,12 @@ def test_a_damaged_record_names_its_line(nearly_full, line):
 
 def test_the_budget_reckons_with_the_workers_of_the_makefile():
     assert f"\nTEST_WORKERS ?= {AT_ONCE['parallel']}\n" in (CHECKOUT / "Makefile").read_text()
+
+
+def test_long_tests_are_recorded_with_their_processor_time_and_take_nothing_of_the_budget(nearly_full):
+    (nearly_full / "tests/test_file.py").touch()
+    case = '<testcase classname="{}" name="slow[{}]" time="900"><properties><property name="processor_seconds" value="2.5"/></properties></testcase>'
+    (nearly_full / "long-alone.xml").write_text(f"<a>{case.format('test_file', 1)}{case.format('test_file', 2)}{case.format('test_gone', 1)}</a>")
+    assert [budget(nearly_full, action).returncode for action in ("record-long", "record", "check")] == [0, 0, 0]
+    lines = (nearly_full / "tests/times.txt").read_text().splitlines()
+    assert [line for line in lines if line.startswith("long")] == ["long-alone 1800.0 2 test_file::slow 5.0"]

@@ -56,7 +56,7 @@ struct Args {
     /// Replace the section in this page, or add it.
     #[arg(long)]
     report: Option<PathBuf>,
-    /// What the section names as the code's revision.
+    /// The code's revision, which is printed and not written into the page.
     #[arg(long, default_value = "unknown")]
     revision: String,
 }
@@ -76,7 +76,7 @@ const TRIALS_MAX: u64 = 2_000_000;
 fn main() {
     let args = Args::parse();
     let section = measure(&args);
-    println!("{section}");
+    println!("Code: {}.\n{section}", args.revision);
     if let Some(path) = &args.report
         && let Err(error) = write_section(path, &section)
     {
@@ -155,7 +155,7 @@ fn measure(args: &Args) -> String {
         `make scale`\n\
         (`bixi-scale`, seed {seed}, {took:.0} s). Times are of the processor, on a machine with {machine}; \
         all else follows from the\n\
-        seed. Code: {revision}.\n\n\
+        seed.\n\n\
         Map: {disks} disks in {zones} zones of {racks} racks of {hosts} hosts with one disk each; {chunks} \
         sealed chunks of {mib} MiB, `{policy}`.\n\
         Placement is by [copysets](../decisions/placement.md).\n\n\
@@ -181,7 +181,6 @@ fn measure(args: &Args) -> String {
         seed = args.seed,
         took = cpu().as_secs_f64(),
         machine = machine(),
-        revision = args.revision,
         disks = map.count(),
         zones = map.zones,
         racks = map.racks,

@@ -3,7 +3,8 @@
 
 #![allow(clippy::disallowed_methods, reason = "it runs seeds on threads")]
 
-use std::fmt::Write as _;
+use std::collections::BTreeMap;
+use std::fmt::{self, Write as _};
 use std::str::FromStr;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -23,28 +24,37 @@ pub struct Search {
     pub unaimed_seeds: u64,
 }
 
-/// One of several equal shares of the bugs, so that a long search can run in parts.
-#[derive(Clone, Copy)]
-pub struct Share {
-    index: usize,
-    count: usize,
-}
+/// The seed that has last found each bug. A change of the product can make it miss, so it is only the first one to try.
+#[derive(Default, Debug, PartialEq, Eq)]
+pub struct PinnedSeeds(BTreeMap<InjectedBug, u64>);
 
-impl Share {
-    pub fn of(self, bugs: &[InjectedBug]) -> Vec<InjectedBug> {
-        bugs.iter().copied().skip(self.index).step_by(self.count).collect()
+impl FromStr for PinnedSeeds {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<PinnedSeeds, String> {
+        let read = |line: &str| {
+            let (name, seed) = line.split_once(' ')?;
+            Some((*InjectedBug::ALL.iter().find(|bug| bug.name() == name)?, seed.trim().parse().ok()?))
+        };
+        let lines = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+        let seeds = lines.map(|line| read(line).ok_or_else(|| format!("{line:?} is not an injected bug with a seed")));
+        seeds.collect::<Result<_, _>>().map(PinnedSeeds)
     }
 }
 
-impl FromStr for Share {
-    type Err = &'static str;
-
-    fn from_str(text: &str) -> Result<Share, Self::Err> {
-        match text.split_once('/').map(|(number, count)| (number.parse::<usize>(), count.parse())) {
-            Some((Ok(number), Ok(count))) if (1..=count).contains(&number) => Ok(Share { index: number - 1, count }),
-            _ => Err("a share is written as 1/3, 2/3 or 3/3"),
-        }
+impl fmt::Display for PinnedSeeds {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(out, "# The seed that has last found each injected bug. Written by `make sim-mutants`.")?;
+        self.0.iter().try_for_each(|(bug, seed)| writeln!(out, "{} {seed}", bug.name()))
     }
+}
+
+/// The result of the search for all bugs.
+pub struct HuntResult {
+    pub report: String,
+    pub seeds: PinnedSeeds,
+    /// Each bug was found by a seed that passes without it.
+    pub is_good: bool,
 }
 
 /// The result of the search for one bug.
@@ -58,20 +68,21 @@ struct Hunt {
 /// The first seed with aimed faults that failed.
 struct Finding {
     seed: u64,
+    tried_count: usize,
     checker: Checker,
     passes_without_bug: bool,
 }
 
-/// Searches for every bug, on `jobs` threads. Returns the report, and whether all were found by seeds that pass without
-/// the bug.
-pub fn hunt_all(bugs: &[InjectedBug], search: Search, jobs: usize) -> (String, bool) {
+/// Searches for every bug, on `jobs` threads.
+pub fn hunt_all(bugs: &[InjectedBug], search: Search, pinned: &PinnedSeeds, jobs: usize) -> HuntResult {
     let hunts: Mutex<Vec<Hunt>> = Mutex::default();
     let next = AtomicUsize::new(0);
     std::thread::scope(|scope| {
         for _ in 0..jobs.max(1) {
             scope.spawn(|| {
                 while let Some(&bug) = bugs.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let hunt = Hunt { bug, found: find(bug, search), unaimed_count: count_unaimed(bug, search) };
+                    let found = find(bug, search, pinned.0.get(&bug).copied());
+                    let hunt = Hunt { bug, found, unaimed_count: count_unaimed(bug, search) };
                     println!("{}: {}", bug.name(), verdict(&hunt, search));
                     hunts.lock().unwrap_or_else(std::sync::PoisonError::into_inner).push(hunt);
                 }
@@ -80,15 +91,18 @@ pub fn hunt_all(bugs: &[InjectedBug], search: Search, jobs: usize) -> (String, b
     });
     let mut hunts = hunts.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner);
     hunts.sort_by_key(|hunt| hunt.bug);
-    let good = hunts.iter().all(|hunt| hunt.found.as_ref().is_some_and(|found| found.passes_without_bug));
-    (report(&hunts, search), good)
+    let is_good = hunts.iter().all(|hunt| hunt.found.as_ref().is_some_and(|found| found.passes_without_bug));
+    let seeds = PinnedSeeds(hunts.iter().filter_map(|hunt| Some((hunt.bug, hunt.found.as_ref()?.seed))).collect());
+    HuntResult { report: report(&hunts, search), seeds, is_good }
 }
 
-fn find(bug: InjectedBug, search: Search) -> Option<Finding> {
-    (search.first_seed..search.first_seed.saturating_add(search.seeds_max)).find_map(|seed| {
+fn find(bug: InjectedBug, search: Search, pinned: Option<u64>) -> Option<Finding> {
+    let seeds = pinned.into_iter().chain(search.first_seed..search.first_seed.saturating_add(search.seeds_max));
+    seeds.zip(1..).find_map(|(seed, tried_count)| {
         let checker = seed::run(seed, &Options::injected(bug)).violations.first()?.checker;
         let without_bug = Options { injected: Vec::new(), ..Options::injected(bug) };
-        Some(Finding { seed, checker, passes_without_bug: seed::run(seed, &without_bug).violations.is_empty() })
+        let passes_without_bug = seed::run(seed, &without_bug).violations.is_empty();
+        Some(Finding { seed, tried_count, checker, passes_without_bug })
     })
 }
 
@@ -99,7 +113,7 @@ fn count_unaimed(bug: InjectedBug, search: Search) -> usize {
 
 fn verdict(hunt: &Hunt, search: Search) -> String {
     match &hunt.found {
-        Some(Finding { seed, checker, passes_without_bug: true }) => format!("found by {checker:?} in seed {seed}"),
+        Some(Finding { seed, checker, passes_without_bug: true, .. }) => format!("found by {checker:?} in seed {seed}"),
         Some(Finding { seed, .. }) => {
             format!("FAILS WITHOUT IT TOO; replay it with: make seed SEED={seed} ARGS='--profile {}'", hunt.bug.name())
         }
@@ -127,7 +141,7 @@ fn row(hunt: &Hunt, search: Search) -> String {
     let aimed = match &hunt.found {
         Some(found) => {
             let note = if found.passes_without_bug { "" } else { " (fails without it too)" };
-            format!("{:?}{note} | {}", found.checker, found.seed - search.first_seed + 1)
+            format!("{:?}{note} | {}", found.checker, found.tried_count)
         }
         None => format!("**not found** | {} without success", search.seeds_max),
     };
@@ -166,18 +180,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_shares_hold_every_bug_once() {
-        let shares = ["1/3", "2/3", "3/3"].map(|text| text.parse::<Share>().expect("a share").of(InjectedBug::ALL));
-        let mut bugs = shares.concat();
-        bugs.sort();
-        assert_eq!(bugs, InjectedBug::ALL);
-        assert!(["0/3", "4/3", "1/0", "1", "a/b"].iter().all(|text| text.parse::<Share>().is_err()));
+    fn a_bug_that_needs_no_fault_is_found_by_aimed_and_by_ordinary_seeds() {
+        let search = Search { first_seed: 3, seeds_max: 1, unaimed_seeds: 1 };
+        let HuntResult { report, is_good, .. } =
+            hunt_all(&[InjectedBug::ApplyLooksAtClock], search, &PinnedSeeds::default(), 1);
+        assert!(is_good && report.contains("| 1 | 1 of 1 |"), "{report}");
     }
 
     #[test]
-    fn a_bug_that_needs_no_fault_is_found_by_aimed_and_by_ordinary_seeds() {
-        let search = Search { first_seed: 3, seeds_max: 1, unaimed_seeds: 1 };
-        let (report, is_good) = hunt_all(&[InjectedBug::ApplyLooksAtClock], search, 1);
-        assert!(is_good && report.contains("| 1 | 1 of 1 |"), "{report}");
+    fn a_pinned_seed_is_tried_first_and_is_read_as_it_was_written() {
+        let pinned = PinnedSeeds([(InjectedBug::ApplyLooksAtClock, 3)].into());
+        let search = Search { first_seed: 9, seeds_max: 1, unaimed_seeds: 0 };
+        let found = hunt_all(&[InjectedBug::ApplyLooksAtClock], search, &pinned, 1).seeds;
+        assert_eq!(found.to_string().parse(), Ok(pinned));
+        assert!("no-such-bug 1".parse::<PinnedSeeds>().is_err());
+    }
+
+    #[test]
+    fn every_injected_bug_has_a_pinned_seed() {
+        let pinned: PinnedSeeds = include_str!("../injected-seeds.txt").parse().expect("it is well formed");
+        assert_eq!(Vec::from_iter(pinned.0.into_keys()), InjectedBug::ALL);
     }
 }

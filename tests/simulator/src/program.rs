@@ -16,7 +16,7 @@ use clap::Parser;
 use platform::injected::InjectedBug;
 
 use crate::checkers::Report;
-use crate::mutants::{self, Search, Share};
+use crate::mutants::{self, HuntResult, PinnedSeeds, Search};
 use crate::previous::REVISION;
 use crate::seed::{self, Options};
 
@@ -104,9 +104,12 @@ struct Args {
     /// With --mutants: also count how many of so many ordinary seeds find each bug.
     #[arg(long, default_value_t = 0, requires = "mutants")]
     unaimed_seeds: u64,
-    /// With --mutants: search only for this share of the bugs, such as 1/3 for the first of three shares.
-    #[arg(long, default_value = "1/1", requires = "mutants")]
-    share: Share,
+    /// With --mutants: first try the seed that this file has for each bug.
+    #[arg(long, requires = "mutants")]
+    pinned_seeds: Option<PathBuf>,
+    /// With --mutants: write the seeds that have found the bugs to this file.
+    #[arg(long, requires = "mutants")]
+    write_seeds: Option<PathBuf>,
     /// Write the table of --mutants to this file.
     #[arg(long)]
     report: Option<PathBuf>,
@@ -232,15 +235,25 @@ fn hunt(args: &Args, seeds_max: u64) -> i32 {
     std::panic::set_hook(Box::new(|_| {}));
     let bugs = if args.injected.is_empty() { InjectedBug::ALL.to_vec() } else { args.injected.clone() };
     let search = Search { first_seed: args.from.unwrap_or(1), seeds_max, unaimed_seeds: args.unaimed_seeds };
-    let (report, good) = mutants::hunt_all(&args.share.of(&bugs), search, args.jobs);
-    if let Some(path) = &args.report
-        && let Err(error) = std::fs::write(path, &report)
-    {
-        eprintln!("cannot write {}: {error}", path.display());
-        return 1;
+    let read = |path: &PathBuf| std::fs::read_to_string(path).map_err(|error| error.to_string())?.parse();
+    let pinned = match args.pinned_seeds.as_ref().map_or(Ok(PinnedSeeds::default()), read) {
+        Ok(pinned) => pinned,
+        Err(why) => {
+            eprintln!("cannot read the pinned seeds: {why}");
+            return 1;
+        }
+    };
+    let HuntResult { report, seeds, is_good } = mutants::hunt_all(&bugs, search, &pinned, args.jobs);
+    for (path, text) in [(&args.report, &report), (&args.write_seeds, &seeds.to_string())] {
+        if let Some(path) = path
+            && let Err(error) = std::fs::write(path, text)
+        {
+            eprintln!("cannot write {}: {error}", path.display());
+            return 1;
+        }
     }
     println!("\n{report}");
-    i32::from(!good)
+    i32::from(!is_good)
 }
 
 /// Runs seeds of a model.
