@@ -132,6 +132,12 @@ endif
 help:
 	@sed -n 's/^#   //p' Makefile
 
+# For `make run`: a step's number, what it does, and its minutes of processor time on the slow machine of docs/decisions/building.md.
+# A build keeps about four cores busy, and a quick processor takes a third of that time.
+ANNOUNCE = :
+run: ANNOUNCE = cores=$$(( $$(nproc) < 4 ? $$(nproc) : 4 )); \
+  echo "make run: step $(1) of 3: $(2). That takes about $$(( ($(3) / 3 + cores - 1) / cores )) to $$(( ($(3) + cores - 1) / cores )) minutes here."
+
 # Installs the Debian packages that are lacking; asks nothing; does nothing the second time.
 setup:
 	@missing=()
@@ -149,6 +155,7 @@ setup:
 	    command -v sudo >/dev/null || { echo "setup: as root: apt-get install $${missing[*]}" >&2; exit 1; }
 	    as_root=(sudo)
 	  fi
+	  $(call ANNOUNCE,1,installing compilers and tools,6)
 	  echo "setup: installing $${missing[*]}"
 	  "$${as_root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get update -qq </dev/null
 	  "$${as_root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends \
@@ -167,6 +174,7 @@ rocksdb:
 	@if compgen -G "$(CARGO_TARGET_DIR)/rocksdb/*/librocksdb.a" >/dev/null; then
 	  $(HUGE_PAGES) exec metaserver/rocksdb.sh "$(CARGO_TARGET_DIR)/rocksdb"
 	fi
+	$(call ANNOUNCE,2,compiling RocksDB and all that does not need it,22)
 	$(RESTORE)
 	$(HUGE_PAGES) metaserver/rocksdb.sh "$(CARGO_TARGET_DIR)/rocksdb" &
 	while kill -0 $$! 2>/dev/null && [ ! -f .cargo/machine.toml ]; do sleep 0.1; done
@@ -178,6 +186,7 @@ rocksdb:
 # The program alone.
 build: $(ROCKSDB)
 	@$(RESTORE)
+	[ -e "$(BIN)" ] || { $(call ANNOUNCE,3,compiling the metaserver and the program,9); }
 	$(CARGO) build --profile $(PROFILE) --package bixi
 	$(RECORD)
 

@@ -162,3 +162,11 @@ def test_new_python_outside_tests_needs_annotations(project):
         project.write(name, untyped)
     refused = re.findall(r"^(\S+):1: error: .*no-untyped-def", project.run(*mypy, good=False), re.MULTILINE)
     assert sorted(refused) == [".ci/new.py", "benches/new.py"]
+
+
+def test_the_first_run_says_its_steps_and_their_times_and_the_second_is_quiet(project):
+    step = r"make run: step (\d) of 3: .* about \d+ to \d+ minutes"
+    assert re.findall(step, project.run("make", "run", "PACKAGES="))[0] == "2"
+    assert not re.findall(step, project.run("make", "run", "PACKAGES="))
+    (project.target / "release/bixi").unlink()
+    assert re.findall(step, project.run("make", "run", "PACKAGES=")) == ["3"]

@@ -10,6 +10,7 @@ import pytest
 
 from devices import Devices, lacking
 from harness import stays, wait_for
+from own_network import own_network
 
 CORPUS = pathlib.Path(__file__).parents[1] / "corpus"
 sys.path.insert(0, str(CORPUS))
@@ -43,7 +44,8 @@ def kill_in_the_next_step(server, devices: Devices) -> None:
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("level", RELEASED)
 def test_a_released_store_is_finalized_with_a_kill_at_each_step(tmp_path, level):
-    with Devices(tmp_path, count=1, mib=2048, records=False) as devices:
+    # The remote of these stores has a fixed address, at which the tests of the corpus listen too.
+    with own_network(), Devices(tmp_path, count=1, mib=2048, records=False) as devices:
         subprocess.run(["tar", "-C", devices.mounts[0], "-xzf", CORPUS / f"{RELEASED[level]}.tar.gz"], check=True)
         server = make_store.server(tmp_path)
         server.dirs = [devices.mounts[0] / path.name for path in server.dirs]
