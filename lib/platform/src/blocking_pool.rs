@@ -92,6 +92,11 @@ impl BlockingPool {
     /// # Errors
     /// The system refuses a thread. `Unsupported`: the machine is simulated, where nothing may run beside it.
     pub fn start_thread(&self, name: &str, job: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
+        self.start_boxed_thread(name, Box::new(job))
+    }
+
+    /// It is not generic, so that the standard library's code for a thread is compiled once.
+    fn start_boxed_thread(&self, name: &str, job: Job) -> std::io::Result<()> {
         match &self.kind {
             Kind::Real(_) => {
                 let guarded = move || {

@@ -124,6 +124,10 @@ impl Platform {
 
     /// Runs `worker` step by step until it is done or its task is aborted. The first step begins at once.
     pub fn spawn_worker(&self, worker: impl Worker) -> TaskHandle<()> {
+        self.spawn_any_worker(Box::new(worker))
+    }
+
+    fn spawn_any_worker(&self, worker: Box<dyn worker::AnyWorker>) -> TaskHandle<()> {
         self.tasks().spawn(self.meters().workers.run(self.clock().clone(), worker))
     }
 

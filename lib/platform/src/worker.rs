@@ -9,6 +9,8 @@ use std::future::Future;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures_util::future::LocalBoxFuture;
+
 use crate::clock::{Clock, Instant};
 use crate::shared::Shared;
 
@@ -115,13 +117,34 @@ impl WorkerStatus {
 #[derive(Clone, Default)]
 pub(crate) struct Workers(Shared<Vec<Weak<Shared<WorkerStatus>>>>);
 
+/// A worker whatever its type, so that the loop around it is compiled once.
+pub(crate) trait AnyWorker {
+    fn name(&self) -> String;
+    fn state(&self) -> String;
+    fn step(&mut self) -> LocalBoxFuture<'_, StepResult>;
+}
+
+impl<W: Worker> AnyWorker for W {
+    fn name(&self) -> String {
+        Worker::name(self)
+    }
+
+    fn state(&self) -> String {
+        Worker::state(self)
+    }
+
+    fn step(&mut self) -> LocalBoxFuture<'_, StepResult> {
+        crate::tasks::pin_in_place(move || Worker::step(self))
+    }
+}
+
 impl Workers {
     pub(crate) fn list(&self, is_wanted: fn(&WorkerStatus) -> bool) -> Vec<WorkerStatus> {
         let all = Vec::from_iter(self.0.lock().iter().filter_map(Weak::upgrade));
         all.iter().filter_map(|status| Some(&*status.lock()).filter(|status| is_wanted(status)).cloned()).collect()
     }
 
-    pub(crate) fn run<W: Worker>(&self, clock: Clock, mut worker: W) -> impl Future<Output = ()> + use<W> {
+    pub(crate) fn run(&self, clock: Clock, mut worker: Box<dyn AnyWorker>) -> impl Future<Output = ()> + use<> {
         let status = Arc::new(Shared::new(WorkerStatus {
             name: worker.name(),
             state: worker.state(),

@@ -81,6 +81,17 @@ pub(crate) struct Version<M> {
 impl Tree<'_> {
     /// Runs one operation at the time `now_ms`. If it fails, the caller discards what it wrote.
     pub fn run<T>(rows: &mut dyn Rows, now_ms: u64, operation: impl FnOnce(&mut Tree<'_>) -> Result<T>) -> Result<T> {
+        let mut operation = Some(operation);
+        let mut result = None;
+        Tree::run_any(rows, now_ms, &mut |tree| {
+            result = operation.take().map(|operation| operation(tree)).transpose()?;
+            Ok(())
+        })?;
+        Ok(result.expect("the operation has run"))
+    }
+
+    /// It is not generic, so it is compiled once and not for each operation.
+    fn run_any(rows: &mut dyn Rows, now_ms: u64, operation: &mut dyn FnMut(&mut Tree<'_>) -> Result<()>) -> Result<()> {
         let before: TreeRow = decode(&rows.get(&[keys::HEAD])?.ok_or(Errno::Stale)?)?;
         let mut tree = Tree {
             rows,
@@ -94,14 +105,14 @@ impl Tree<'_> {
             sees_hidden_snapshots: false,
             last_read_snapshot: Cell::new((LIVE, Tick::NONE)),
         };
-        let result = operation(&mut tree)?;
+        operation(&mut tree)?;
         if tree.head != before {
             tree.rows.put(&[keys::HEAD], encode(tree.head.tick(), &tree.head));
         }
         if tree.grown_bytes != 0 {
             tree.rows.charge_owner(tree.grown_bytes)?;
         }
-        Ok(result)
+        Ok(())
     }
 
     pub fn head(&self) -> &TreeRow {

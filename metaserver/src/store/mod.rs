@@ -22,6 +22,7 @@ mod manifest;
 pub mod memory;
 pub(crate) mod paced_hash;
 pub(crate) mod page;
+mod reads;
 #[cfg(feature = "rocksdb")]
 pub mod rocks;
 pub(crate) mod row_hash;
@@ -35,7 +36,6 @@ use std::sync::Arc;
 
 use platform::Platform;
 use platform::injected::InjectedBug;
-use tokio::sync::oneshot;
 
 use self::buffer::{Fill, WriteBuffer};
 use self::changes::Changes;
@@ -50,12 +50,6 @@ pub const MEMTABLE_BYTES_MIN: usize = 16 << 20;
 const BACKGROUND_NICE: u8 = 5;
 /// With this much in the write buffer the database does not keep up, and apply waits for it.
 const BUFFER_BYTES_MAX: usize = 16 << 20;
-/// The rows that a lookup may read on the reactor. They are enough for a page of a listing.
-const LOOKUP_ROWS_MAX: usize = 5000;
-/// See [`StateStore::look_up_many`].
-const SMALL_TABLE_ROWS_MAX: usize = 128;
-/// In a simulation, one of this many reads misses the cache.
-const SIMULATED_MISS_ODDS: u64 = 8;
 
 /// A key and its value.
 pub type Row<'a> = (&'a [u8], &'a [u8]);
@@ -322,134 +316,6 @@ impl StateStore {
                 Ok(())
             }
         }
-    }
-
-    /// Runs a read on the reactor if all it needs is cached, and it neither needs nor steps over thousands of rows. Otherwise
-    /// it runs again in the lookup pool. Either way it sees one consistent state that is no older than the current one. Fails
-    /// if `read` fails.
-    pub fn look_up<T: Send + 'static>(
-        &self,
-        platform: &Platform,
-        read: impl Fn(&dyn FrozenState) -> Result<T, StoreFault> + Send + 'static,
-    ) -> impl Future<Output = Result<T, StoreFault>> {
-        self.look_up_within(LOOKUP_ROWS_MAX, platform, read)
-    }
-
-    /// Like [`StateStore::look_up`], for a read that grows with a table. It gives up on the reactor sooner.
-    pub(crate) fn look_up_many<T: Send + 'static>(
-        &self,
-        platform: &Platform,
-        read: impl Fn(&dyn FrozenState) -> Result<T, StoreFault> + Send + 'static,
-    ) -> impl Future<Output = Result<T, StoreFault>> {
-        self.look_up_within(SMALL_TABLE_ROWS_MAX, platform, read)
-    }
-
-    async fn look_up_within<T: Send + 'static>(
-        &self,
-        rows_max: usize,
-        platform: &Platform,
-        read: impl Fn(&dyn FrozenState) -> Result<T, StoreFault> + Send + 'static,
-    ) -> Result<T, StoreFault> {
-        match self.try_on_reactor(platform, |state| row_limit::within(rows_max, state, &read)).flatten() {
-            Some(found) => found,
-            None => self.read_in_pool(platform, read).await,
-        }
-    }
-
-    async fn read_in_pool<T: Send + 'static>(
-        &self,
-        platform: &Platform,
-        read: impl FnOnce(&dyn FrozenState) -> Result<T, StoreFault> + Send + 'static,
-    ) -> Result<T, StoreFault> {
-        let store = match &self.database {
-            Database::Disk(store) => store,
-            Database::Memory(store) => return self.simulate_other_thread(platform, store, read).await,
-        };
-        let (done, result) = oneshot::channel();
-        // The caller may have stopped waiting.
-        let reader = store.reader(Box::new(move |state| _ = done.send(read(state))), ReadKind::Lookup)?;
-        let store_buffer = self.buffer_storer(&**store)?;
-        platform.lookup_pool().run(move || store_buffer().map(|()| reader())).await?;
-        result.await.map_err(|error| StoreFault::of("read", error))?
-    }
-
-    /// Runs a read on the reactor. `None` if it would need the disk, or step over many deleted rows.
-    pub fn read_cached<T>(&self, read: impl Fn(&dyn FrozenState) -> T) -> Option<T> {
-        let Database::Disk(store) = &self.database else { return Some(read(self)) };
-        let mut found = None;
-        let is_cached = store.read_cached(&mut || found = Some(read(self)));
-        found.filter(|_| is_cached)
-    }
-
-    /// Like [`StateStore::read_cached`]. The simulator has no cache, so there it draws which reads miss.
-    pub(crate) fn try_on_reactor<T>(&self, platform: &Platform, read: impl Fn(&dyn FrozenState) -> T) -> Option<T> {
-        let misses = matches!(self.database, Database::Memory(_)) && platform.random().below(SIMULATED_MISS_ODDS) == 0;
-        if misses { None } else { self.read_cached(read) }
-    }
-
-    /// The reactor goes on before such a read begins, and before its result arrives.
-    async fn simulate_other_thread<T>(
-        &self,
-        platform: &Platform,
-        store: &MemoryStore,
-        read: impl FnOnce(&dyn FrozenState) -> Result<T, StoreFault>,
-    ) -> Result<T, StoreFault> {
-        self.store_buffer_here()?;
-        let buffer = Arc::clone(&self.buffer.borrow());
-        platform.simulate_database_work().await;
-        // A real read would go on in the old database, which the map no longer has.
-        if !Arc::ptr_eq(&buffer, &self.buffer.borrow()) {
-            return Err(StoreFault::of("read", "the state was replaced"));
-        }
-        let found = read(store);
-        platform.simulate_database_work().await;
-        found
-    }
-
-    /// Runs `job` in the lookup pool, so that what it reads enters the cache. It may see an older state, or not run at all.
-    pub(crate) async fn warm_cache(&self, platform: &Platform, job: FrozenJob) {
-        let Database::Disk(store) = &self.database else { return platform.simulate_database_work().await };
-        if let Ok(reader) = store.reader(job, ReadKind::Lookup) {
-            platform.lookup_pool().run(reader).await;
-        }
-    }
-
-    /// Reads a page of a long scan, from one consistent state that is no older than the current one. On disk it gets a
-    /// thread of its own, so that lookups need not wait for it. Fails if `read` fails or no thread can be started.
-    pub async fn read_page<T: Send + 'static>(
-        &self,
-        platform: &Platform,
-        read: impl FnOnce(&dyn FrozenState) -> Result<T, StoreFault> + Send + 'static,
-    ) -> Result<T, StoreFault> {
-        let store = match &self.database {
-            Database::Disk(store) => store,
-            Database::Memory(store) => return self.simulate_other_thread(platform, store, read).await,
-        };
-        let (done, result) = oneshot::channel();
-        // The caller may have stopped waiting.
-        let reader = store.reader(Box::new(move |state| _ = done.send(read(state))), ReadKind::Page)?;
-        let store_buffer = self.buffer_storer(&**store)?;
-        // After a failed write the reader is dropped, which the caller sees as an error.
-        let job = move || _ = store_buffer().map(|()| reader());
-        platform.blocking_pool().start_thread("state-page", job).map_err(|error| StoreFault::of("read", error))?;
-        result.await.map_err(|error| StoreFault::of("read", error))?
-    }
-
-    /// Like [`StateStore::read_page`], but its thread gives way to the reactors when the cores are all busy.
-    pub(crate) async fn read_page_in_background<T: Send + 'static>(
-        &self,
-        platform: &Platform,
-        read: impl FnOnce(&dyn FrozenState) -> Result<T, StoreFault> + Send + 'static,
-    ) -> Result<T, StoreFault> {
-        let has_own_thread = matches!(self.database, Database::Disk(_));
-        // Only after the write buffer is stored, since other threads may wait for that.
-        let read = move |state: &dyn FrozenState| {
-            if has_own_thread {
-                platform::thread_priority::lower_for_this_thread(BACKGROUND_NICE);
-            }
-            read(state)
-        };
-        self.read_page(platform, read).await
     }
 
     /// Hashes all replicated rows on this thread, so it is for tools and tests. Fails if the store is damaged.

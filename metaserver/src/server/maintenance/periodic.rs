@@ -3,7 +3,9 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use futures_util::future::LocalBoxFuture;
 use platform::clock::Instant;
+use platform::tasks::pin_in_place;
 use platform::worker::{Next, Problem, StepResult, Worker};
 
 use crate::server::context::Context;
@@ -47,8 +49,17 @@ pub(super) trait Periodic: 'static {
 }
 
 /// Runs rounds until the replica stops. The first one of a start or a term does not wait for a long period, which neither may outlast.
-pub(super) fn spawn(context: &Rc<Context>, work: impl Periodic) {
-    context.platform.spawn_worker(Runner { context: Rc::clone(context), work, started: None, rest: None });
+pub(super) fn spawn<P: Periodic>(context: &Rc<Context>, work: P) {
+    context.platform.spawn_worker(Runner {
+        context: Rc::clone(context),
+        name: P::NAME,
+        runs_on: P::RUNS_ON,
+        follows_calendar: P::FOLLOWS_CALENDAR,
+        period: P::period(&context.times),
+        work: Box::new(work),
+        started: None,
+        rest: None,
+    });
 }
 
 /// Pauses after a page of work for twice the time it took, which leaves most of the leader's time to clients.
@@ -57,9 +68,29 @@ pub(super) async fn yield_to_clients(context: &Context, began: Instant) {
     clock.sleep((clock.now().saturating_since(began) * 2).max(Duration::from_millis(5))).await;
 }
 
-struct Runner<P> {
+/// A [`Periodic`] whatever its type, so that [`Runner`] is compiled once.
+trait AnyPeriodic {
+    fn state(&self) -> String;
+    fn round<'a>(&'a mut self, context: &'a Context) -> LocalBoxFuture<'a, Result<(), MetaServerError>>;
+}
+
+impl<P: Periodic> AnyPeriodic for P {
+    fn state(&self) -> String {
+        Periodic::state(self)
+    }
+
+    fn round<'a>(&'a mut self, context: &'a Context) -> LocalBoxFuture<'a, Result<(), MetaServerError>> {
+        pin_in_place(move || Periodic::round(self, context))
+    }
+}
+
+struct Runner {
     context: Rc<Context>,
-    work: P,
+    name: &'static str,
+    runs_on: RunsOn,
+    follows_calendar: bool,
+    period: Duration,
+    work: Box<dyn AnyPeriodic>,
     started: Option<Instant>,
     rest: Option<Rest>,
 }
@@ -71,18 +102,18 @@ struct Rest {
     term: u64,
 }
 
-impl<P: Periodic> Runner<P> {
+impl Runner {
     fn is_active(&self) -> bool {
-        P::RUNS_ON == RunsOn::EveryReplica || self.context.replica.is_leader()
+        self.runs_on == RunsOn::EveryReplica || self.context.replica.is_leader()
     }
 
     async fn round_if_due(&mut self, period: Duration) -> Result<(), MetaServerError> {
         let context = &*self.context;
         let now = context.platform.clock().now();
-        let term = if P::RUNS_ON == RunsOn::EveryReplica { 0 } else { context.replica.term() };
+        let term = if self.runs_on == RunsOn::EveryReplica { 0 } else { context.replica.term() };
         if self.rest.is_some_and(|rest| rest.term == term && now < rest.until)
-            || P::RUNS_ON == RunsOn::ConfirmedLeader && !confirm_leader(context).await?
-            || P::FOLLOWS_CALENDAR && context.doubts_wall_clock().await?
+            || self.runs_on == RunsOn::ConfirmedLeader && !confirm_leader(context).await?
+            || self.follows_calendar && context.doubts_wall_clock().await?
         {
             return Ok(());
         }
@@ -92,9 +123,9 @@ impl<P: Periodic> Runner<P> {
     }
 }
 
-impl<P: Periodic> Worker for Runner<P> {
+impl Worker for Runner {
     fn name(&self) -> String {
-        P::NAME.to_owned()
+        self.name.to_owned()
     }
 
     fn state(&self) -> String {
@@ -106,7 +137,7 @@ impl<P: Periodic> Worker for Runner<P> {
         if self.context.replica.stopped().is_some() {
             return Ok(Next::Done);
         }
-        let period = P::period(&self.context.times);
+        let period = self.period;
         let round = if self.started.is_some() && self.is_active() { self.round_if_due(period).await } else { Ok(()) };
         // Rounds start at multiples of the period, so that workers wake together and share a read barrier.
         let now = self.context.platform.clock().now();

@@ -17,6 +17,8 @@ const AVAILABLE_BYTES_MIN: u64 = 24 << 20;
 const RESERVE_BYTES: u64 = 32 << 20;
 /// The tenants' shares leave this much more, which the log and the flushes of the state take and give back all the time.
 const WORKING_BYTES: u64 = 40 << 20;
+/// They also leave room for a compaction, which writes up to this much of the state anew before it frees the old files.
+const COMPACTION_BYTES_MAX: u64 = 256 << 20;
 /// A state is large above this many bytes, or above this part of its file system.
 const LARGE_STATE_BYTES: u64 = 8 << 30;
 const LARGE_STATE_SHARE: u64 = 4;
@@ -45,9 +47,11 @@ impl Periodic for Reserve {
         let filled = self.disk.fill_reserve(RESERVE_BYTES, AVAILABLE_BYTES_MIN).await;
         if let Ok(space) = self.disk.space() {
             self.is_full.set(space.available < AVAILABLE_BYTES_MIN);
-            self.shares.free_bytes.set(Some(space.available.saturating_sub(AVAILABLE_BYTES_MIN + WORKING_BYTES)));
+            let state_bytes = context.replica.store().size_bytes();
+            let kept_bytes = AVAILABLE_BYTES_MIN + WORKING_BYTES + state_bytes.min(COMPACTION_BYTES_MAX);
+            self.shares.free_bytes.set(Some(space.available.saturating_sub(kept_bytes)));
             let large_bytes = LARGE_STATE_BYTES.min(space.total / LARGE_STATE_SHARE);
-            context.is_state_large.set(context.replica.store().size_bytes() > large_bytes);
+            context.is_state_large.set(state_bytes > large_bytes);
         }
         filled.map_err(|error| {
             MetaServerError::new(class::RETRY, code::OTHER, format!("the reserve does not grow: {error}"))
