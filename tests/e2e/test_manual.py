@@ -560,6 +560,7 @@ def test_runbooks(lab, pages):
     a.run("bixi bucket create home --kind tree", pages["changes-saved"]("bixi fs mounts", BUCKET="home"))
     pages["changes-saved"].leave("bixi fs acknowledge")  # test_mount_outages.py
     pages["event-target-down"].leave("bixi event-target add")  # test_event_brokers.py
+    pages["check-overdue"].leave("bixi backup rehearse")  # test_backup_proofs.py
     rest = {
         name: page for name, page in pages.items() if name not in ("disk-dead", "disk-slow", "data-unreadable", "machine-down")
     }

@@ -301,6 +301,7 @@ def test_the_removal_of_a_node_names_the_nvme_hosts_that_have_no_other_path(tmp_
 def test_a_migration_goes_on_through_another_node(tmp_path):
     with contextlib.ExitStack() as stack:
         old, new = stack.enter_context(joined([Machine(tmp_path, name) for name in "ab"], redundancy=None))
+        wait_named(old, 2)
         new.run("node", "drain", "a", "--wait")
         source = Server(tmp_path / "source", dirs=1)
         source.start()

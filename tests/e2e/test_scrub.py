@@ -12,6 +12,7 @@ import time
 
 import pytest
 
+from cases import long_except_first
 from harness import Server, program
 
 # About nine seconds for everything at rest.
@@ -85,7 +86,8 @@ def flip(path: pathlib.Path, needle: bytes) -> None:
         os.fsync(file.fileno())
 
 
-def test_rot_at_rest_is_found_and_repaired_on_every_disk_in_turn(server):
+@pytest.mark.parametrize("disk_count", long_except_first([1, 3]))
+def test_rot_at_rest_is_found_and_repaired_on_every_disk_in_turn(server, disk_count):
     client = server.client()
     client.create_bucket(Bucket="rot")
     marked = random.Random(1).randbytes(200_000)
@@ -93,7 +95,7 @@ def test_rot_at_rest_is_found_and_repaired_on_every_disk_in_turn(server):
     sums = put(client, [f"k{n}" for n in range(20)], random.Random(2))
     sums["marked"] = hashlib.sha256(marked).digest()
     # Each copy rots in its turn: without repair in between nothing would be left.
-    for disk in range(3):
+    for disk in range(disk_count):
         before = server.metrics()["bixi_rot_found_total"]
         flip(server.dirs[disk] / "data", marked[50_000:60_000])
         deadline = time.monotonic() + REPAIRED_SECONDS_MAX

@@ -118,6 +118,7 @@ def busy_cluster(folder, case: Case, redundancy: str, kind: type = BusyHardware)
             yield BusyCluster(hardware, nodes, tree, case, redundancy)
 
 
+@long
 def test_ten_uploads_wait_for_a_full_link_and_survive_their_gateway(tmp_path):
     """It counts bytes and bounds no rate, because a single round of uploads is too short for that."""
     with busy_cluster(tmp_path, CASES["gateway-link"], STRIPES) as cluster:

@@ -5,6 +5,7 @@ import pathlib
 import signal
 import subprocess
 import sys
+import time
 
 import pytest
 
@@ -20,7 +21,7 @@ import make_store
 pytestmark = [pytest.mark.long, pytest.mark.skipif(bool(lacking()), reason=lacking())]
 
 RELEASED = {8: "v8", 12: "v12", 23: "v23-6211fae", 37: "v37-b36beed"}
-# A killed step has happened unless its entry of the log had to wait behind another write.
+# A killed step has happened unless another write had met the frozen disk first. Then the same step is killed again.
 KILLS_OF_A_STEP_MAX = 20
 
 
@@ -32,7 +33,8 @@ def kill_in_the_next_step(server, devices: Devices) -> None:
         devices.freeze(0)
         try:
             finalizing = pool.submit(server.command, "cluster", "finalize")
-            wait_for("its command is under way", in_flight)
+            given_up = time.monotonic() + 2
+            wait_for("its command is under way", lambda: in_flight() or time.monotonic() > given_up)
             stays("it waits for the disk", lambda: not finalizing.done(), 0.2, pause=0.1)
             server.signal(signal.SIGKILL)
         finally:

@@ -13,6 +13,7 @@ use proto::traffic_class::TrafficClass;
 use tokio::sync::{Mutex, Notify};
 use types::ids::ClusterId;
 
+use crate::call::CONNECT_PAUSE;
 use crate::connection::Connection;
 use crate::handshake;
 use crate::watch::Watch;
@@ -21,8 +22,6 @@ use crate::watch::Watch;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A handshake also gets this many times as long as its stream took, because a full link may have a long queue.
 const HANDSHAKE_ROUND_TRIPS: u32 = 3;
-/// After a refused connect the address is not tried again for this long.
-const CONNECT_PAUSE: Duration = Duration::from_millis(200);
 /// A connection that has been silent for this long, and all through a call that timed out, is
 /// given up: its other end may be gone without a word, or wait for the rest of a damaged frame.
 const SILENCE_MAX: Duration = Duration::from_secs(1);

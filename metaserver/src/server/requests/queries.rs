@@ -103,9 +103,17 @@ impl Queries {
         }
     }
 
-    /// The admin ports that the answer to a heartbeat names. The nodes tell them in their health reports.
+    /// The admin ports that the answer to a heartbeat names. The nodes tell them in their health reports. A new leader that has not
+    /// heard all of them names none at first, so that hosts and commands keep the list that they have.
     pub(super) fn admin_addresses(&self) -> Result<Vec<String>, MetaServerError> {
-        let table = self.parts.context.disk_table()?;
+        const ALL_HAVE_REPORTED: Duration = Duration::from_secs(10);
+        let context = &self.parts.context;
+        let table = context.disk_table()?;
+        let now = context.platform.clock().now();
+        let is_new = context.liveness_of_term().leading_since().is_none_or(|since| now < since + ALL_HAVE_REPORTED);
+        if is_new && self.health.borrow().servers().count() < table.nodes.len() {
+            return Ok(Vec::new());
+        }
         Ok(super::contacts::admin_addresses(self.health.borrow().servers(), &table))
     }
 
