@@ -9,7 +9,7 @@ use platform::Platform;
 use tokio::sync::Semaphore;
 
 use super::fragments::Fragments;
-use super::read_ahead::ReadAheadBudget;
+use super::read_ahead_budget::ReadAheadBudget;
 use super::refused::RefusedChanges;
 use super::stalls::Stalls;
 use crate::blob::Blobs;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::Shared;
 use platform::clock::Instant;
-use platform::fair_budget::{FairBudget, Holder, Portion};
+use platform::fair_budget::Portion;
 use platform::tasks::TaskHandle;
 
 use super::context::Context;
@@ -19,8 +19,7 @@ use crate::blob::file_content;
 use crate::trees::Result;
 
 const BLOCK: u64 = 1 << 20;
-/// The most read-ahead blocks for a whole mount. The next constant is the most ahead of one reader.
-const BLOCKS_MAX: usize = 128;
+/// The most blocks ahead of one reader.
 const AHEAD_MAX: u64 = 4;
 /// Read-ahead begins after this many bytes in sequence.
 const SEQUENTIAL_BYTES: u64 = 128 << 10;
@@ -61,28 +60,6 @@ struct Block {
     unread: u64,
     expires: Instant,
     _place: Portion,
-}
-
-/// Limits the blocks of all mounts that have a copy of it.
-#[derive(Clone)]
-pub struct ReadAheadBudget {
-    blocks: FairBudget,
-    holder: Holder,
-}
-
-impl ReadAheadBudget {
-    /// For the mounts of a gateway. A tenant gets as much for all its trees as a single mount does.
-    pub fn of_gateway() -> ReadAheadBudget {
-        ReadAheadBudget { blocks: FairBudget::new(2 * BLOCKS_MAX), holder: Holder::Operator }
-    }
-
-    pub fn for_account(&self, holder: Holder) -> ReadAheadBudget {
-        ReadAheadBudget { blocks: self.blocks.clone(), holder }
-    }
-
-    pub(super) fn of_one_mount() -> ReadAheadBudget {
-        ReadAheadBudget { blocks: FairBudget::new(BLOCKS_MAX), holder: Holder::Operator }
-    }
 }
 
 /// The blocks of a mount, by inode and index.
@@ -131,7 +108,7 @@ impl ReadAhead {
             return;
         }
         blocks.remove(&key);
-        let Some(_place) = context.read_ahead.blocks.try_take(context.read_ahead.holder, 1) else { return };
+        let Some(_place) = context.read_ahead.try_take_block() else { return };
         let reader = Rc::clone(context);
         let inode = key.0;
         let start = key.1 * BLOCK;

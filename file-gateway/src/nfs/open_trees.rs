@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use client::error::ObjectError;
 use client::file::mount::Mount;
-use client::file::read_ahead::ReadAheadBudget;
+use client::file::read_ahead_budget::ReadAheadBudget;
 use client::file::stalls::Stalls;
 use client::meta::MetaClient;
 use client::object::Objects;

@@ -13,7 +13,7 @@ use super::memory::MemoryStore;
 use super::{BACKGROUND_NICE, Database, FrozenJob, FrozenState, ReadKind, StateStore, StoreFault, row_limit};
 
 /// The rows that a lookup may read on the reactor. They are enough for a page of a listing.
-const LOOKUP_ROWS_MAX: usize = 5000;
+pub(super) const LOOKUP_ROWS_MAX: usize = 5000;
 /// See [`StateStore::look_up_many`].
 const SMALL_TABLE_ROWS_MAX: usize = 128;
 /// In a simulation, one of this many reads misses the cache.

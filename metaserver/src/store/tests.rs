@@ -10,10 +10,11 @@ use platform::Platform;
 use super::memory::MemoryStore;
 use super::paced_hash::paced_hash;
 use super::page::push_row;
+use super::reads::LOOKUP_ROWS_MAX;
 use super::rocks::RocksStore;
 use super::staged::StagedState;
 use super::view::FrozenView;
-use super::{BACKGROUND_NICE, DiskStore, FrozenState, LOOKUP_ROWS_MAX, StateStore};
+use super::{BACKGROUND_NICE, DiskStore, FrozenState, StateStore};
 
 fn contract(store: &StateStore) {
     rows_of_tables(store, b"");

@@ -18,7 +18,7 @@ pub const ACCOUNT_BYTES_MAX: usize = 64 << 20;
 const CACHE_BYTES: usize = 2 * ACCOUNT_BYTES_MAX;
 const ACCOUNTS_MAX: usize = 4_096;
 
-type Found = Result<Rc<Account>, ObjectError>;
+type FoundAccount = Result<Rc<Account>, ObjectError>;
 
 #[derive(Clone)]
 pub(super) struct CachedAccount {
@@ -39,7 +39,7 @@ pub(super) struct AccountCache {
 struct EndedRead {
     /// How many reads had begun before it.
     number: u64,
-    found: Found,
+    found: FoundAccount,
 }
 
 impl AccountCache {
@@ -74,7 +74,7 @@ impl AccountCache {
 
     /// Returns the result of a read that has begun after this call: of `read`, or of the one of another caller. Otherwise each of
     /// many requests would hold a copy of the account.
-    pub async fn share_read(&self, id: AccountId, read: impl Future<Output = Found>) -> Found {
+    pub async fn share_read(&self, id: AccountId, read: impl Future<Output = FoundAccount>) -> FoundAccount {
         let first_usable = self.begun_read_count.get();
         let turn = self.turn_of(id);
         let mut last = turn.lock().await;

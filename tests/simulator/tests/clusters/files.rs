@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use client::file::dirty::Position;
 use client::file::mount::Mount;
-use client::file::read_ahead::ReadAheadBudget;
+use client::file::read_ahead_budget::ReadAheadBudget;
 use client::file::stalls::Stalls;
 use client::object::Objects;
 use client::trees::{FOR_EVER, TreeClient};
