@@ -28,6 +28,8 @@ KILLS_OF_A_STEP_MAX = 20
 def kill_in_the_next_step(server, devices: Devices) -> None:
     """The step cannot end while the disk is frozen, so no later one begins."""
     in_flight = lambda: server.metrics()["bixi_metadata_commands_in_flight"]
+    # The first command of a process registers its session, which would meet the frozen disk in the step's place.
+    server.client().delete_object(Bucket="corpus", Key="absent")
     wait_for("no command is under way", lambda: not in_flight())
     with concurrent.futures.ThreadPoolExecutor(1) as pool:
         devices.freeze(0)

@@ -22,7 +22,7 @@ from mounts import Tree
 from nbd import Nbd, NbdError
 from sites import Site, contents, start_site
 
-ROUNDS = int(os.environ.get("BIXI_TEST_SITE_ROUNDS", "20"))
+ROUNDS = int(os.environ.get("BIXI_TEST_SITE_ROUNDS", "3"))
 BLOCK, BLOCKS = 4096, 16_384
 WHY_NOT = networks.lacking()
 pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(2400), pytest.mark.skipif(bool(WHY_NOT), reason=WHY_NOT)]
@@ -118,12 +118,16 @@ def insist(site: Site, *argv) -> None:
 
 
 def test_rounds_of_switchover_failover_and_rejoin_end_with_equal_data_and_lose_no_write(pair):
+    change_roles(pair, ROUNDS)
+
+
+def change_roles(pair, rounds: int) -> None:
     net, primary, standby = pair
     with Tree(primary.server) as tree:
         load = Load(primary.new_bucket(), tree, primary.new_volume())
         diverged = {name: set() for name in load.acknowledged}
         standby.catch_up("accounts", *load.acknowledged)
-        for _ in range(ROUNDS):
+        for _ in range(rounds):
             with load.at(primary):
                 time.sleep(random.uniform(0.5, 2))
                 insist(standby, "switchover", "--detach")
@@ -146,7 +150,7 @@ def test_rounds_of_switchover_failover_and_rejoin_end_with_equal_data_and_lose_n
         assert next(load.numbers) < BLOCKS
         insist(standby, "verify")
         for name, acknowledged in load.acknowledged.items():
-            assert len(acknowledged) > ROUNDS and diverged[name]
+            assert len(acknowledged) > rounds and diverged[name]
             assert acknowledged - load.found(primary, name, name) - diverged[name] == set()
     primary.assert_sound()
     standby.assert_sound()

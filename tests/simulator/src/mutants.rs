@@ -28,6 +28,12 @@ pub struct Search {
 #[derive(Default, Debug, PartialEq, Eq)]
 pub struct PinnedSeeds(BTreeMap<InjectedBug, u64>);
 
+impl PinnedSeeds {
+    pub fn of(&self, bug: InjectedBug) -> Option<u64> {
+        self.0.get(&bug).copied()
+    }
+}
+
 impl FromStr for PinnedSeeds {
     type Err = String;
 
@@ -81,7 +87,7 @@ pub fn hunt_all(bugs: &[InjectedBug], search: Search, pinned: &PinnedSeeds, jobs
         for _ in 0..jobs.max(1) {
             scope.spawn(|| {
                 while let Some(&bug) = bugs.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let found = find(bug, search, pinned.0.get(&bug).copied());
+                    let found = find(bug, search, pinned.of(bug));
                     let hunt = Hunt { bug, found, unaimed_count: count_unaimed(bug, search) };
                     println!("{}: {}", bug.name(), verdict(&hunt, search));
                     hunts.lock().unwrap_or_else(std::sync::PoisonError::into_inner).push(hunt);

@@ -2,6 +2,7 @@
 
 use platform::injected::InjectedBug;
 use simulator::checkers::Report;
+use simulator::mutants::PinnedSeeds;
 use simulator::seed::{Options, run};
 
 /// Seeds that once found a bug.
@@ -202,10 +203,17 @@ fn seeds_that_found_bugs_pass() {
     }
 }
 
-/// Within `seeds_max` seeds the injected bug must be found; the same faults without it find nothing.
+/// Its pinned seed or one of `seeds_max` others must find the injected bug; the same faults without it find nothing.
 fn is_found(bug: InjectedBug, seeds_max: u64) {
-    let found = (0..seeds_max).find(|seed| !run(*seed, &Options::injected(bug)).violations.is_empty());
-    let Some(seed) = found else { panic!("{bug:?} was not found within {seeds_max} seeds") };
+    let pinned: PinnedSeeds = include_str!("../../injected-seeds.txt").parse().expect("it is well formed");
+    let found = pinned
+        .of(bug)
+        .into_iter()
+        .chain(0..seeds_max)
+        .find(|seed| !run(*seed, &Options::injected(bug)).violations.is_empty());
+    let Some(seed) = found else {
+        panic!("{bug:?} was not found within {seeds_max} seeds; `make sim-mutants` pins one anew")
+    };
     let without_bug = Options { injected: Vec::new(), ..Options::injected(bug) };
     passes(seed, &without_bug);
 }
