@@ -41,4 +41,4 @@ trap 'rm -rf -- "$store"' EXIT
 printf '[store]\ndir = "%s"\n[profile.default.junit]\npath = "report.xml"\n' "$store" >"$store/config.toml"
 cargo nextest run "${flags[@]}" --profile "$profile" --tool-config-file "bixi:$store/config.toml" \
   --status-level slow --run-ignored all -- "${filter[@]}"
-[ -z "${REPORT:-}" ] || install -D -m 644 "$store/default/report.xml" "$REPORT"
+[ -z "${REPORT:-}" ] || install -D -m 644 "$store/$profile/report.xml" "$REPORT"

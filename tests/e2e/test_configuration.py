@@ -35,6 +35,7 @@ SHOWN_ELSEWHERE = {
     "providers.py": "sign_in.ca_file",
     "e2e/test_audit.py": "audit.file_bytes audit.files_max audit.roles",
     "e2e/test_tenant_limits.py": "s3.tenant_compliance_max_days",
+    "e2e/test_tenant_tables.py": "audit.older_bytes",
 }
 # No value is the default, and the server gets no flag but --config.
 SETTINGS = """

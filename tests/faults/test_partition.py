@@ -105,6 +105,7 @@ def test_wires_that_delay_cut_and_change_bytes_do_no_harm(net, how):
     assert check(client, ledger) > 0
 
 
+@pytest.mark.long
 def test_nothing_is_decided_without_a_majority_and_all_heals(net):
     def cut_all():
         for name in ("meta-1", "meta-2", "meta-3"):
