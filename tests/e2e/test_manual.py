@@ -560,7 +560,7 @@ def test_runbooks(lab, pages):
     a.run("bixi bucket create home --kind tree", pages["changes-saved"]("bixi fs mounts", BUCKET="home"))
     pages["changes-saved"].leave("bixi fs acknowledge")  # test_mount_outages.py
     pages["event-target-down"].leave("bixi event-target add")  # test_event_brokers.py
-    # It names them without their arguments. The pages about events, signing in and classes run them.
+    # It names them without their arguments. test_event_brokers.py, the tests of signing in and `test_cold_data` run them.
     pages["protection-left-behind"].leave("bixi event-target add", "bixi sign-in map", "bixi class set")
     pages["check-overdue"].leave("bixi backup rehearse")  # test_backup_proofs.py
     pages["replica-damaged"].leave("bixi meta recover")  # test_recovery.py, test_damaged_replicas.py

@@ -41,6 +41,23 @@ impl TrafficClass {
 }
 
 impl Request {
+    /// Such calls are rare, somebody waits for their answer, and often no other node can give it.
+    pub fn is_administrative(&self) -> bool {
+        match self {
+            Request::Site(site) => !matches!(site.question, Some(PeerQuestion::Read(_))),
+            Request::AddDisk(_)
+            | Request::JoinNode(_)
+            | Request::JoinReplica(_)
+            | Request::LeaveReplica(_)
+            | Request::ExchangeAuthority(_)
+            | Request::AddRootKey(_)
+            | Request::RenewHost(_)
+            | Request::BeginBackup(_)
+            | Request::StoppedReplicas(_) => true,
+            _ => false,
+        }
+    }
+
     /// The traffic class of an append does not depend on its length, because a shard's appends must keep their order.
     pub fn traffic_class(&self, payload_len: usize) -> TrafficClass {
         match self {

@@ -84,9 +84,6 @@ pub(crate) async fn run(clock: Clock, slow: Duration, handler: &Handler, call: C
     reply
 }
 
-/// After a refused connect the address is not tried again for this long. Calls meanwhile are `Unreachable` at once.
-pub const CONNECT_PAUSE: Duration = Duration::from_millis(200);
-
 /// Why no useful answer came.
 #[derive(Debug, Error, Clone)]
 pub enum CallError {

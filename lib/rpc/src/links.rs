@@ -9,15 +9,18 @@ use std::time::Duration;
 use platform::Platform;
 use platform::clock::Instant;
 use platform::tls::MutualTls;
+use proto::service::Request;
 use proto::traffic_class::TrafficClass;
 use tokio::sync::{Mutex, Notify};
 use types::ids::ClusterId;
 
-use crate::call::CONNECT_PAUSE;
 use crate::connection::Connection;
 use crate::handshake;
 use crate::watch::Watch;
 
+/// After a refused connect, calls to that address fail at once for this long. An administrative call tries again, because its peer may
+/// just have started.
+const CONNECT_PAUSE: Duration = Duration::from_millis(200);
 /// The longest wait for a stream, and again for its handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A handshake also gets this many times as long as its stream took, because a full link may have a long queue.
@@ -44,8 +47,12 @@ enum LinkState {
     Opening,
     /// An open connection, with the generation of certificates under which it was opened.
     Open(Rc<Connection>, u64),
-    /// The callers that have asked until then get this error. Later ones try again.
-    Failed(Instant, String),
+    /// The callers that have waited for the opening get this error, and so do most of those that ask during the pause after it.
+    Failed {
+        at: Instant,
+        pause: Duration,
+        why: String,
+    },
 }
 
 enum OpenError {
@@ -62,13 +69,13 @@ pub(crate) struct Opener<'a> {
 }
 
 impl Links {
-    /// Callers that are `in_order` get the connection in the order in which they have asked. Such a caller holds up those behind it
-    /// until it is polled again.
+    /// Appends get the connection in the order in which they have asked, because a store answers none before those ahead of it have
+    /// crossed the link. Such a caller holds up those behind it until it is polled again.
     pub async fn connection(
         &self,
         address: &str,
         class: TrafficClass,
-        in_order: bool,
+        request: &Request,
         opener: Opener<'_>,
     ) -> Result<Rc<Connection>, String> {
         let link = self.find(address, class).unwrap_or_else(|| {
@@ -76,7 +83,7 @@ impl Links {
         });
         let asked = opener.platform.clock().now();
         let _first = match link.queue.try_lock() {
-            _ if !in_order => None,
+            _ if !matches!(request, Request::Append(_)) => None,
             Ok(first) => Some(first),
             Err(_) => Some(link.queue.lock().await),
         };
@@ -88,7 +95,11 @@ impl Links {
                 {
                     return Ok(Rc::clone(connection));
                 }
-                LinkState::Failed(until, why) if asked <= *until => return Err(why.clone()),
+                LinkState::Failed { at, pause, why }
+                    if asked <= *at || (asked <= *at + *pause && !request.is_administrative()) =>
+                {
+                    return Err(why.clone());
+                }
                 LinkState::Opening => {}
                 state => {
                     *state = LinkState::Opening;
@@ -142,11 +153,12 @@ fn start_opening(link: Rc<Link>, address: String, class: TrafficClass, opener: &
     let tls = opener.tls.cloned();
     opener.platform.tasks().spawn(async move {
         let opened_under = generation(tls.as_ref());
+        let failed = |pause, why| LinkState::Failed { at: platform.clock().now(), pause, why };
         let state = match open(&platform, &address, cluster, &secret, tls.as_ref()).await {
             Ok(opened) => LinkState::Open(Rc::new(Connection::new(&platform, cluster, opened, class)), opened_under),
-            Err(OpenError::Refused(why)) => LinkState::Failed(platform.clock().now() + CONNECT_PAUSE, why),
+            Err(OpenError::Refused(why)) => failed(CONNECT_PAUSE, why),
             // This machine's own link may be the cause, so the next caller must not take it for a second failure.
-            Err(OpenError::TimedOut) => LinkState::Failed(platform.clock().now(), "connecting timed out".to_owned()),
+            Err(OpenError::TimedOut) => failed(Duration::ZERO, "connecting timed out".to_owned()),
         };
         link.state.replace(state);
         link.opening_ended.notify_waiters();

@@ -344,9 +344,7 @@ impl Peers {
         let store = if store.0 == 0 { StoreId(replica) } else { store };
         let opener =
             Opener { platform: &self.0.platform, cluster: self.cluster(), secret: &self.0.secret, tls: self.tls() };
-        // A store answers no append before those ahead of it have crossed the link.
-        let in_order = matches!(body, Request::Append(_));
-        let connection = self.0.links.connection(machine, class, in_order, opener).await.map_err(unreachable)?;
+        let connection = self.0.links.connection(machine, class, &body, opener).await.map_err(unreachable)?;
         if !connection.peer().meets(body.servers()) {
             return Err(unreachable(format!(
                 "its certificate holds {}, which does not answer {}",

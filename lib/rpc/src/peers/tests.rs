@@ -71,25 +71,44 @@ fn function_calls_keep_the_contract() {
     });
 }
 
+/// Returns the address at which it listens.
+async fn start_server(peers: &Peers, address: &str) -> String {
+    let platform = peers.platform();
+    let listener = platform.net().listen(address).await.unwrap();
+    let address = listener.local_addr();
+    let config = ServerConfig {
+        cluster: peers.cluster(),
+        secret: peers.secret(),
+        tls: None,
+        incarnation: Default::default(),
+        budget: Budget::new(100),
+        slow: PATIENCE,
+        look_again: LOOK_AGAIN,
+    };
+    platform.tasks().spawn(serve(platform.clone(), listener, config, handler()));
+    address
+}
+
 #[test]
 fn streams_keep_the_contract() {
     platform::run(async |platform| {
         let peers = peers(&platform);
-        let listener = platform.net().listen("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr();
-        let cluster = peers.cluster();
-        let secret = peers.secret();
-        let config = ServerConfig {
-            cluster,
-            secret,
-            tls: None,
-            incarnation: Default::default(),
-            budget: Budget::new(100),
-            slow: PATIENCE,
-            look_again: LOOK_AGAIN,
+        contract(&peers, &start_server(&peers, "127.0.0.1:0").await).await;
+    });
+}
+
+#[test]
+fn an_administrative_call_reaches_a_peer_that_has_refused_a_moment_ago() {
+    platform::run(async |platform| {
+        let peers = peers(&platform);
+        let address = platform.net().listen("127.0.0.1:0").await.unwrap().local_addr();
+        let add_disk = async || {
+            let body = Request::AddDisk(Default::default());
+            peers.call(&address, StoreId(5), RequestId(9), body, "echo".into(), PATIENCE).await
         };
-        platform.tasks().spawn(serve(platform.clone(), listener, config, handler()));
-        contract(&peers, &address).await;
+        assert!(matches!(add_disk().await, Err(CallError::Unreachable { .. })));
+        start_server(&peers, &address).await;
+        assert_eq!(add_disk().await.unwrap().payload, "echo");
     });
 }
 

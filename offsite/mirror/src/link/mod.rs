@@ -14,7 +14,7 @@ use proto::service::{Answer, Request};
 use proto::site::link::{PeerDataset, PeerQuestion, SiteAnswer, SiteRequest};
 use proto::site::query::{AskDatasets, Progress};
 use proto::site::rows::{LinkCredentials, PeerRow, Role, SiteRow};
-use rpc::call::{CONNECT_PAUSE, CallError, Reply};
+use rpc::call::{CallError, Reply};
 use rpc::peers::Peers;
 use tokio::sync::Semaphore;
 use types::ids::{ClusterId, DatasetId, StoreId};
@@ -158,25 +158,7 @@ impl Link {
         }
     }
 
-    /// A refusal that comes at once may be an earlier one that the connections remember, so the site is then asked again.
     async fn call(&self, peers: &Peers, question: PeerQuestion, timeout: Duration) -> Result<(SiteAnswer, Bytes)> {
-        let clock = peers.platform().clock();
-        let remembered_until = clock.now() + CONNECT_PAUSE;
-        match self.call_each_address(peers, question.clone(), timeout).await {
-            Err(SiteError::Unreachable(_)) if clock.now() <= remembered_until => {
-                clock.sleep(CONNECT_PAUSE + Duration::from_millis(1)).await;
-                Box::pin(self.call_each_address(peers, question, timeout)).await
-            }
-            result => result,
-        }
-    }
-
-    async fn call_each_address(
-        &self,
-        peers: &Peers,
-        question: PeerQuestion,
-        timeout: Duration,
-    ) -> Result<(SiteAnswer, Bytes)> {
         let cluster = self.own_cluster;
         let feature_level = self.own_level.get();
         let request = Request::Site(Box::new(SiteRequest { cluster, feature_level, question: Some(question) }));
