@@ -31,7 +31,7 @@ def healed(net):
     net.heal()
 
 
-def through(net, fault, name: str, seconds: float = 4.0, healed=None):
+def through(net, fault, name: str, seconds: float = 4.0, healed=None, steps: int = STEPS):
     """A load before, during and after `fault`, which `healed` ends; returns the load and its ledger."""
     ledger = Ledger()
     client = net.client(read_timeout=60)
@@ -40,7 +40,7 @@ def through(net, fault, name: str, seconds: float = 4.0, healed=None):
         load.run_for_steps(STEPS)
         fault()
         began = time.monotonic()
-        load.run_for_steps(STEPS)
+        load.run_for_steps(steps)
         while time.monotonic() - began < seconds:
             load.run_for_steps(1)
         (healed or net.heal)()
@@ -73,9 +73,10 @@ def test_a_chunkserver_that_is_cut_off_is_not_noticed(net, how):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("percent", [5, 15])
-def test_lost_packets_change_nothing(net, percent):
-    load, ledger, client = through(net, lambda: net.lose(percent), f"lossy-{percent}")
+@pytest.mark.parametrize(("percent", "steps"), [(5, STEPS), (15, 10)])
+def test_lost_packets_change_nothing(net, percent, steps):
+    """At these losses a connection of CUBIC carries about 300 and 40 KB a second, and a step writes three copies of 400 KB on average."""
+    load, ledger, client = through(net, lambda: net.lose(percent), f"lossy-{percent}", steps=steps)
     # With one packet of seven lost, "not now" is an honest answer; with one of twenty it is not.
     assert [error for error in load.errors if percent < 10 or "ServiceUnavailable" not in error] == []
     assert check(client, ledger) > 0
