@@ -1,10 +1,11 @@
 """Runs the long tests as jobs. A job is the goal of a part, or the long tests of one file.
 
 The files of all parts wait in one queue, the longest first. Another one starts whenever the processors have time to spare. The goals,
-and the tests that are marked `alone`, run by themselves.
+and the tests that are marked `alone`, run by themselves. Only those of them that mostly wait run beside each other.
 """
 
 import dataclasses
+import functools
 import os
 import pathlib
 import re
@@ -12,6 +13,7 @@ import secrets
 import shutil
 import signal
 import subprocess
+import sys
 import tempfile
 import time
 import xml.etree.ElementTree
@@ -49,6 +51,10 @@ class Job:
     def name(self) -> str:
         return (self.file.removeprefix("tests/").replace("/", ".") or self.part.name) + (".alone" if self.is_alone else "")
 
+    @property
+    def mostly_waits(self) -> bool:
+        return self.file.removeprefix("tests/") in self.part.waiting
+
     def goal(self) -> list[str]:
         if self.file:
             return ["e2e-long", f"TEST={self.file}", f"KIND={'alone' if self.is_alone else 'parallel'}"]
@@ -77,11 +83,21 @@ class Running:
     began: float
 
 
-def make(*arguments: str, output: int | None = None, **variables: str) -> subprocess.Popen[bytes]:
+@functools.cache
+def with_own_mounts() -> tuple[str, ...]:
+    """A process in a new mount namespace keeps all that was mounted when it began, so another test could not give up its loop devices.
+
+    Without the right to make a namespace, no test has one.
+    """
+    prefix = ("unshare", "--mount")
+    return prefix if subprocess.run([*prefix, "true"], capture_output=True, check=False).returncode == 0 else ()
+
+
+def make(*arguments: str, prefix: tuple[str, ...] = (), output: int | None = None, **variables: str) -> subprocess.Popen[bytes]:
     given = re.findall(r"(?:^| )(\w+)[:+?]*=", os.environ.get("MAKEFLAGS", ""))
     dropped = {*NARROWING, *given} - PLACES
     environment = {name: value for name, value in os.environ.items() if name not in dropped} | variables
-    argv = ["make", "--no-print-directory", *arguments]
+    argv = [*prefix, "make", "--no-print-directory", *arguments]
     return subprocess.Popen(argv, env=environment, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
 
 
@@ -122,23 +138,25 @@ class Runner:
         return self.made[target]
 
     def run_in_turn(self, jobs: list[Job]) -> None:
+        self.run_together([job for job in jobs if job.mostly_waits], at_once_max=RUNNING_MIN)
         for job in jobs:
-            self.run_together([job])
+            if not job.mostly_waits:
+                self.run_together([job])
 
-    def run_together(self, jobs: list[Job]) -> None:
+    def run_together(self, jobs: list[Job], at_once_max: int = sys.maxsize) -> None:
         # Nothing is built while tests run.
         lacking = {job.name: [target for target in self.needs_of(job) if not self.prepare(target)] for job in jobs}
         for job in jobs:
             if lacking[job.name]:
                 self.note(job, Result(f"FAILED make {lacking[job.name][0]}", is_void=True))
-        recorded = time_budget.seconds_of_long_files()
+        recorded = time_budget.seconds_of_long_files(are_alone=any(job.is_alone for job in jobs))
         waiting = [job for job in jobs if not lacking[job.name]]
-        waiting.sort(key=lambda job: recorded.get(job.name.removesuffix(".py"), float("inf")), reverse=True)
+        waiting.sort(key=lambda job: recorded.get(job.name.partition(".py")[0], float("inf")), reverse=True)
         processors = Processors()
         try:
             while waiting or self.running:
                 count = len(self.running)
-                if waiting and count < self.workers and (count < RUNNING_MIN or processors.have_room()):
+                if waiting and count < min(self.workers, at_once_max) and (count < RUNNING_MIN or processors.have_room()):
                     self.start(waiting.pop(0))
                 elif not self.collect(len(waiting)):
                     time.sleep(0.02)
@@ -153,8 +171,9 @@ class Runner:
         arguments = [*(f"--old-file={target}" for target in self.needs_of(job)), *job.goal(), f"REPORTS={folder}"]
         if job.file:
             scratch = pathlib.Path(tempfile.gettempdir(), f"bixi-long-{os.getuid()}-{slot}")
+            arguments.append(f"ARGS=--basetemp={scratch}")
             with (folder / "output").open("wb") as output:
-                process = make(*arguments, f"ARGS=--basetemp={scratch}", output=output.fileno(), BIXI_TEST_SLOT=f"{slot}/{self.workers}")
+                process = make(*arguments, prefix=with_own_mounts(), output=output.fileno(), BIXI_TEST_SLOT=f"{slot}/{self.workers}")
         else:
             print(f"test-long: part {job.name}, {job.part.about}: make {' '.join(arguments)}", flush=True)
             process = make(*arguments)

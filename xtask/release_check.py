@@ -97,15 +97,17 @@ class Check:
         return problems or [f"no test of this run shows the promise: {promise}" for promise in self.promises_without_a_test()]
 
     def promises_without_a_test(self) -> list[str]:
-        """The tests of Rust and the fuzzers all run, and a test of `make test` shows that those exist which the page names."""
+        """All fuzzers run. So do all tests of Rust, but only cargo-nextest leaves a report of them."""
         cases = [case for report in self.folder.glob("reports/*/*.xml") for case in xml.etree.ElementTree.parse(report).iter("testcase")]
-        functions = {case.get("name", "").split("[")[0] for case in cases}
-        ran = functions | {f"{module}.py" for case in cases for module in case.get("classname", "").split(".")}
+        ran = {word for case in cases for word in case.get("name", "").split("[")[0].split("::")}
+        ran |= {f"{module}.py" for case in cases for module in case.get("classname", "").split(".")}
+        has_rust_report = any(self.folder.glob("reports/*/unit.xml"))
         lacking = []
         for line in SEMANTICS.read_text().splitlines() if SEMANTICS.exists() else []:
-            names = re.findall(r"`(?:[\w/]+/)?(test_\w+(?:\.py)?)`", line)
-            has_other = re.search(r"`(?!test_|bixi_)[a-z][a-z0-9]*(_[a-z0-9]+){2,}`|fuzz target", line)
-            if names and not has_other and ran.isdisjoint(names):
+            of_python = re.findall(r"`(?:[\w/]+/)?(test_\w+(?:\.py)?)`", line)
+            of_rust = re.findall(r"`(?!test_|bixi_)([a-z][a-z0-9]*(?:_[a-z0-9]+){2,})`", line)
+            has_unreported = "fuzz target" in line or (of_rust and not has_rust_report)
+            if (names := of_python + of_rust) and not has_unreported and ran.isdisjoint(names):
                 lacking.append(line.strip("| ")[:100])
         return lacking
 

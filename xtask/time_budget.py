@@ -69,12 +69,12 @@ def long_lines() -> list[str]:
     return [line for line in lines if line.startswith(LONG_STAGES)]
 
 
-def seconds_of_long_files() -> dict[str, float]:
-    """The time of the long tests that run in parallel, by the name of their module."""
+def seconds_of_long_files(are_alone: bool) -> dict[str, float]:
+    """The time of the long tests that run alone, or of those that do not, by the name of their module."""
     sums: dict[str, float] = {}
     for stage, seconds, _, name, *_ in map(str.split, long_lines()):
         module = name.partition("::")[0]
-        sums[module] = sums.get(module, 0.0) + (float(seconds) if stage == LONG_STAGES[0] else 0.0)
+        sums[module] = sums.get(module, 0.0) + (float(seconds) if stage == LONG_STAGES[are_alone] else 0.0)
     return sums
 
 

@@ -11,6 +11,7 @@ import pytest
 CHECKOUT = pathlib.Path(__file__).parents[2]
 sys.path.insert(0, str(CHECKOUT / "xtask"))
 
+from jobs import with_own_mounts
 from parts import read_parts, touched, with_importers
 
 PROJECT = {
@@ -116,6 +117,29 @@ def test_files_run_side_by_side_the_longest_first_and_those_marked_alone_afterwa
     assert len(project.ran("--part files --again")) == 4
 
 
+def test_of_the_files_that_run_alone_only_those_that_mostly_wait_run_beside_each_other(project):
+    for name in ("two", "busy"):
+        project.write(f"tests/files/test_{name}.py")
+    project.write("tests/parts.toml", 'files = { about = "", tests = ["files/test_*.py"], waiting = ["files/test_one.py", "files/test_two.py"] }')
+    project.write("../during-e2e-long", """
+        [ "$KIND" = alone ] || exec touch "$REPORTS/has-alone"
+        [ "$TEST" != tests/files/test_busy.py ] || exec test "$(ls ../ended-* | wc -l)" = 2
+        touch ../begun-$$; until [ "$(ls ../begun-* | wc -l)" = 2 ]; do sleep 0.02; done; sleep 0.2; touch ../ended-$$
+    """)
+    assert len(project.ran()) == 6
+
+
+@pytest.mark.skipif(not with_own_mounts(), reason="needs the right to make a mount namespace")
+def test_what_one_file_of_tests_mounts_is_hidden_from_the_others(project):
+    project.write("tests/files/test_two.py")
+    project.write("../during-e2e-long", """
+        mkdir -p ../mounted; mount -t tmpfs none ../mounted; touch ../mounted/$$ ../begun-$$
+        until [ "$(ls ../begun-* | wc -l)" = 2 ]; do sleep 0.02; done
+        [ "$(ls ../mounted)" = $$ ]
+    """)
+    assert len(project.ran("--part files")) == 2 and not list((project.root / "../mounted").iterdir())
+
+
 def test_the_check_of_a_release_goes_on_after_a_kill_and_ends_with_one_record(project):
     project.write("tests/parts.toml", PROJECT["tests/parts.toml"] + 'slow = { about = "", make = ["seeds", "FROM=slow"], endurance = true }')
     assert project.checked(good=False) == [] and "differs from its commit" in project.said
@@ -151,6 +175,11 @@ def test_a_promise_whose_test_has_not_run_fails_the_check_of_a_release(project):
     project.commit()
     project.checked(good=False)
     assert re.findall(r"shows the promise: (\w+)", project.said) == ["third"]
+    project.write("../during-short", 'echo "<a><testcase classname=\'bixi\' name=\'log::tests::it_has_run\'/></a>" >"$REPORTS/unit.xml"')
+    project.write("docs/internals/semantics.md", "| first | `it_has_run`, `test_other` |\n| second | `it_has_not_run` |\n")
+    project.commit()
+    project.checked(good=False)
+    assert re.findall(r"shows the promise: (\w+)", project.said) == ["second"]
 
 
 def test_a_part_during_which_files_change_has_not_passed(project):
@@ -212,6 +241,7 @@ def test_the_parts_name_files_and_targets_that_exist(parts):
     makefile = pathlib.Path("Makefile").read_text()
     for part in parts:
         assert bool(part.tests) != bool(part.make), part.name
+        assert {f"tests/{file}" for file in part.waiting} <= set(part.test_files()), part.name
         for pattern in part.sources + [f"tests/{pattern}" for pattern in part.tests]:
             assert list(CHECKOUT.glob(pattern)), pattern
         for target in part.needs + part.make[:1]:
