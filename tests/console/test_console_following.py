@@ -1,11 +1,13 @@
 """A bucket that follows its old store."""
 
+import pytest
 from playwright.sync_api import expect
 
 from buckets import Bucket
 from old_stores import follow
 
 
+@pytest.mark.long
 def test_a_following_bucket_is_shown_and_its_following_can_be_ended(server, new_server, tab):
     old = new_server(dirs=1)
     old.start()

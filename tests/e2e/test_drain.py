@@ -202,6 +202,7 @@ def test_safe_to_remove_says_what_would_happen(server):
     check(server, load.acked)
 
 
+@pytest.mark.long
 def test_directories_are_added_and_replaced_without_a_restart(server):
     load = Load(server)
     new, newer = server.folder / "new", server.folder / "newer"

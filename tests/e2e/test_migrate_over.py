@@ -172,6 +172,7 @@ def test_object_lock_comes_over_a_bucket_with_objects(new, old):
     refused("AccessDenied", own.delete_object, Key="k", VersionId=own.versions()[1][1])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("versioning", ["", "Enabled"])
 def test_a_key_that_expires_while_its_bucket_follows_does_not_come_back(new, old, versioning):
     source = Bucket(boto3_client(old), versioning)

@@ -149,6 +149,7 @@ def test_a_node_that_boots_before_the_metadata_waits_and_says_for_what(tmp_path,
         objects.check(node)
 
 
+@pytest.mark.long
 def test_a_node_listens_on_another_address_than_the_others_use(tmp_path):
     inside = f"127.0.0.1:{free_port()}"
     with cluster_of(tmp_path, "a", redundancy=None) as (a,), Machine(tmp_path, "b") as b, forwarding(b.internal, inside):

@@ -24,6 +24,7 @@ def filled(machines: list, losses: int = 2) -> list:
     return sorted(machines, key=lambda one: one.name != leader)
 
 
+@pytest.mark.long
 def test_the_death_of_the_leader_is_reported_as_that_and_nothing_else(tmp_path):
     with cluster_of(tmp_path, "abc") as machines:
         leader, asked, other = filled(machines)

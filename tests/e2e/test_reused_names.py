@@ -25,6 +25,7 @@ def holds(server, name: str, length: int = 16) -> bytes:
         client.disconnect()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("gone_by", ["rename", "delete"])
 @pytest.mark.parametrize("is_attached", [True, False])
 def test_a_client_that_was_cut_off_reaches_no_other_volume_of_the_name(server, gone_by, is_attached):

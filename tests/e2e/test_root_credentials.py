@@ -28,6 +28,7 @@ def files(machine: Machine) -> list:
     return [keys_in(directory / "credentials") for directory in machine.dirs]
 
 
+@pytest.mark.long
 def test_the_root_key_is_replaced_on_every_node_while_the_cluster_runs(tmp_path):
     with cluster_of(tmp_path, "abc", dirs=2) as (a, b, c):
         objects, old = Objects(a).put("first"), a.credentials()

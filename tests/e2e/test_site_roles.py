@@ -184,6 +184,7 @@ def test_a_cut_off_primary_that_deletes_a_bucket_does_not_break_its_upload_at_th
     east.assert_sound()
 
 
+@pytest.mark.long
 def test_writes_that_a_failover_misses_are_kept_and_listed_after_the_rejoin(pair):
     east, west, bucket, tree, volume = pair
     assert "use switchover" in west.refused(CONFLICT, "site", "failover", "--yes")
@@ -248,6 +249,7 @@ def test_a_stalled_primary_is_fenced_when_it_wakes_and_a_locked_version_is_not_d
     assert_sound_and_equal(east, west)
 
 
+@pytest.mark.long
 def test_failover_to_an_earlier_time_brings_back_what_the_primarys_root_has_deleted(pair):
     east, west, bucket, tree, volume = pair
     account = new_account(east.server)

@@ -288,6 +288,7 @@ def test_a_pairing_outlasts_a_short_stall_of_the_other_site(apart):
     assert None not in [site.bixi("site", "status")["peer"] for site in apart]
 
 
+@pytest.mark.long
 def test_what_was_stored_before_the_pairing_is_copied_and_a_lag_is_a_finding_and_a_metric(apart):
     east, west = apart
     bucket, tree, volume = east.new_bucket(**OBJECTS), east.new_bucket("tree", **OBJECTS), east.new_volume()

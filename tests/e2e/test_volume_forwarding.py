@@ -25,6 +25,7 @@ def owner(asked: Machine, volume: str) -> str | None:
     return asked.ask("volume", "status", volume)["attached_by"]
 
 
+@pytest.mark.long
 def test_a_second_node_answers_as_the_owner_does(nodes):
     a, b, *_ = nodes
     a.run("volume", "create", "same", "--size", "64M", "--encrypt")

@@ -206,6 +206,7 @@ def test_reclaim_frees_a_chunk_whose_damage_is_dead(tmp_path):
         wait_for_end(server)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("step", variants(["accept"], ["write"]))
 def test_a_damaged_block_of_a_volume_costs_only_itself(tmp_path, step):
     with running(tmp_path) as server:
