@@ -51,8 +51,12 @@ impl Faults {
         nodes().for_each(|node| self.cluster.crash(node));
         self.serves_on().await;
         if for_good && self.on.get() {
-            for index in chunks {
-                self.simulation().wipe_disk(&Node::Chunk(*index).name(), chunk::DIR);
+            for node in chunks.iter().map(|index| Node::Chunk(*index)) {
+                // The end of an earlier fault may have started it, and a running process would keep its files.
+                if self.cluster.is_up(node) {
+                    self.cluster.crash(node);
+                }
+                self.simulation().wipe_disk(&node.name(), chunk::DIR);
             }
         }
         // If the faults have ended meanwhile, the nodes are already back.
