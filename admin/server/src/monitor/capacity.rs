@@ -1,6 +1,6 @@
 //! Is it full? Room for users' data, and forecasts for the cluster and for each file system.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use admin_api::history::DayOfUse;
 use admin_api::overview::{Capacity, Level, Verdict};
@@ -230,7 +230,15 @@ fn usable(survey: &Survey, space: fn(&DiskEntry) -> (u64, u64)) -> u64 {
         DiskRoom { place: entry.place(), domain: &entry.row.domain, shared_bytes, own_bytes }.for_grants()
     }));
     let bytes = without_redundancy(survey, &rooms);
-    bytes - bytes / OVERHEAD_SHARE
+    (bytes - bytes / OVERHEAD_SHARE).saturating_sub(stranded(survey, &rooms))
+}
+
+/// The users' bytes that one shard holds with its redundancy, if there are more file systems than shards. A chunk stays on its
+/// disks until it is full, so a disk that the last chunk leaves out ends with that much room, which no chunk can use.
+fn stranded(survey: &Survey, rooms: &[DiskRoom<'_>]) -> u64 {
+    let shards = survey.policy().shards();
+    let places = BTreeSet::from_iter(rooms.iter().map(|room| room.place));
+    if places.len() > shards { survey.cluster.chunk_capacity / shards as u64 } else { 0 }
 }
 
 fn without_redundancy(survey: &Survey, rooms: &[DiskRoom<'_>]) -> u64 {

@@ -427,3 +427,18 @@ fn a_counter_that_has_saturated_is_a_finding_for_a_week() {
     assert_eq!(cluster.after(6 * DAY_MS).findings[0].code, "counter_wrong");
     assert!(cluster.after(DAY_MS).findings.is_empty());
 }
+
+#[test]
+fn the_room_that_the_last_chunk_leaves_on_a_further_disk_is_not_promised() {
+    let free_bytes = |disk_count: u64, chunk_capacity: u64| {
+        let mut cluster = Cluster::of_three();
+        cluster.row.chunk_capacity = chunk_capacity;
+        for disk in 4..=disk_count {
+            let row = DiskRow { store: disk, node: "oak".into(), domain: format!("oak/{disk}"), ..DiskRow::default() };
+            cluster.disks.push(DiskEntry { disk, row, filesystem: disk, ..cluster.disks[0].clone() });
+        }
+        cluster.after(0).room.free_bytes
+    };
+    assert_eq!(free_bytes(3, 3 * GIB), free_bytes(3, 0), "every chunk is on all disks");
+    assert_eq!(free_bytes(4, 3 * GIB), free_bytes(4, 0) - GIB);
+}
