@@ -31,6 +31,8 @@ const OTHER_FILES_MIN: f64 = 0.1;
 const RECLAIMABLE_SHARE_MIN: u64 = 100;
 /// This part of the room is not promised: the headers of records take some, and placement leaves some over.
 const OVERHEAD_SHARE: u64 = 25;
+/// At most this part of the room is taken for stranded, so that a small room is not called none.
+const STRANDED_SHARE: u64 = 10;
 /// In a cluster with hard disks, new chunks leave this part of an SSD that has a replica of the metadata.
 const METADATA_SHARE: u64 = 10;
 /// On a disk that fills up, the log of a replica of the metadata takes between one and three segments.
@@ -230,7 +232,7 @@ fn usable(survey: &Survey, space: fn(&DiskEntry) -> (u64, u64)) -> u64 {
         DiskRoom { place: entry.place(), domain: &entry.row.domain, shared_bytes, own_bytes }.for_grants()
     }));
     let bytes = without_redundancy(survey, &rooms);
-    (bytes - bytes / OVERHEAD_SHARE).saturating_sub(stranded(survey, &rooms))
+    bytes - bytes / OVERHEAD_SHARE - stranded(survey, &rooms).min(bytes / STRANDED_SHARE)
 }
 
 /// The users' bytes that one shard holds with its redundancy, if there are more file systems than shards. A chunk stays on its

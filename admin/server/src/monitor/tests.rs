@@ -441,4 +441,5 @@ fn the_room_that_the_last_chunk_leaves_on_a_further_disk_is_not_promised() {
     };
     assert_eq!(free_bytes(3, 3 * GIB), free_bytes(3, 0), "every chunk is on all disks");
     assert_eq!(free_bytes(4, 3 * GIB), free_bytes(4, 0) - GIB);
+    assert!(free_bytes(4, 9000 * GIB) > free_bytes(4, 0) / 5 * 4, "a room of less than a chunk is still shown");
 }
