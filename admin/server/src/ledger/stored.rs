@@ -88,7 +88,12 @@ pub(super) async fn lines(
 }
 
 pub(super) fn as_lines(sums: Sums) -> Vec<UsageLine> {
-    sums.into_iter().map(|(subject, used)| UsageLine { subject, used }).collect()
+    sums.into_iter().map(|(subject, used)| UsageLine { subject, used: rounded(used) }).collect()
+}
+
+/// A saved hour has two decimals. Other hours and sums get the same, so that no report changes when an hour is saved.
+fn rounded(used: Consumption) -> Consumption {
+    Consumption { byte_hours: (used.byte_hours * 100.0).round() / 100.0, ..used }
 }
 
 fn describe(hour: u64, line: LedgerLine) -> UsageLine {
@@ -105,8 +110,21 @@ fn describe(hour: u64, line: LedgerLine) -> UsageLine {
         class: class::NAMES.get(line.class as usize).map(|name| (*name).to_owned()),
     };
     let Amounts { byte_minutes, requests, bytes_in, bytes_out } = line.amounts;
-    UsageLine {
-        subject,
-        used: Consumption { byte_hours: byte_minutes as f64 / HOUR_MINUTES as f64, requests, bytes_in, bytes_out },
+    let byte_hours = byte_minutes as f64 / HOUR_MINUTES as f64;
+    UsageLine { subject, used: rounded(Consumption { byte_hours, requests, bytes_in, bytes_out }) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::csv;
+    use super::*;
+
+    #[test]
+    fn an_hour_reads_the_same_before_and_after_it_is_saved() {
+        for byte_minutes in (0..60).chain([300_001, 1 << 40]) {
+            let amounts = Amounts { byte_minutes, ..Amounts::default() };
+            let line = describe(1, LedgerLine { account: "anna".into(), amounts, ..LedgerLine::default() });
+            assert_eq!(csv::parse(&csv::format(&line)).unwrap().used.byte_hours, line.used.byte_hours);
+        }
     }
 }
