@@ -235,12 +235,16 @@ pub enum Command {
 
 /// Runs the command of this process' arguments; returns its exit code.
 pub fn main() -> i32 {
+    let words = Vec::from_iter(std::env::args_os());
+    if let Some(mount) = fs::mount_guard::guarded_process(&words) {
+        return i32::from(fs::mount_guard::run(mount).is_err());
+    }
     let mut definition = tilde::expand_in_arguments(Cli::command());
-    let matches = definition.try_get_matches_from_mut(std::env::args_os());
+    let matches = definition.try_get_matches_from_mut(&words);
     let checked = matches.as_ref().map_or(Ok(()), |matches| arguments::check(&definition, matches));
     drop(definition);
     let parsed = matches.and_then(|matches| Cli::from_arg_matches(&matches)).or_else(|error| {
-        let mount = fs::mount::from_fuse_helper(&std::env::args_os().collect::<Vec<_>>());
+        let mount = fs::mount::from_fuse_helper(&words);
         mount.map(|args| Cli { command: Command::Mount(args) }).ok_or(error)
     });
     let cli = match parsed {

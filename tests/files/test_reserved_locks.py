@@ -65,6 +65,7 @@ def test_a_stalled_mount_keeps_its_reserved_locks_until_it_returns(tree):
     with reserved(tree, first), open(second.path / "file", "r+") as file:
         with stopped(first.process):
             assert errno_of(take, file, 0) == errno.EAGAIN
+            assert errno_of(probe, file, 0) == errno.EACCES
         fcntl.lockf(file, fcntl.LOCK_EX, 1, 2)
         assert errno_of(take, file, 0) == errno.EAGAIN
 

@@ -4,6 +4,7 @@
 
 use std::fs::File;
 use std::io::{self, IoSlice, Write};
+use std::ops::Range;
 use std::os::fd::{AsRawFd, BorrowedFd};
 use std::rc::Rc;
 
@@ -15,6 +16,10 @@ pub(super) const WRITE_LEN_MAX: u32 = 1 << 20;
 /// The kernel refuses a read that has no room for the largest write and its headers.
 const REQUEST_LEN_MAX: usize = WRITE_LEN_MAX as usize + 4096;
 const REPLY_HEADER_LEN: usize = 16;
+/// Where a request has its id.
+const ID_BYTES: Range<usize> = 8..16;
+/// `FUSE_NOTIFY_RESEND`, which Linux knows since 6.9.
+const RESEND: i32 = 7;
 /// An unmounted device reports an error, and does not become readable.
 const EVENTS: Interest = Interest::READABLE.add(Interest::ERROR);
 
@@ -72,6 +77,28 @@ fn read(file: &File, buffer: &mut Vec<u8>) -> io::Result<Bytes> {
     Ok(if len > REQUEST_LEN_MAX / 8 * 7 { std::mem::take(buffer).into() } else { Bytes::copy_from_slice(buffer) })
 }
 
+/// `code` is a negative error number in a reply, and the kind of a notification.
+fn header(request: RequestId, code: i32, body_len: usize) -> [u8; REPLY_HEADER_LEN] {
+    let mut header = [0; REPLY_HEADER_LEN];
+    let mut fields = header.as_mut_slice();
+    fields.put_u32_ne((REPLY_HEADER_LEN + body_len) as u32);
+    fields.put_i32_ne(code);
+    fields.put_u64_ne(request.0);
+    header
+}
+
+/// Fails every request that waits at this device, also those that a dead process has read and not answered.
+pub(super) fn fail_requests(mut file: &File) -> io::Result<()> {
+    file.write_all(&header(RequestId(0), RESEND, 0))?;
+    let mut buffer = Vec::new();
+    while let Ok(request) = read(file, &mut buffer) {
+        let Some(id) = request.get(ID_BYTES).and_then(|id| id.try_into().ok()) else { break };
+        // Some requests take no reply, and the kernel then refuses it.
+        _ = file.write_all(&header(RequestId(u64::from_ne_bytes(id)), -libc::ENOTCONN, 0));
+    }
+    Ok(())
+}
+
 /// The one reply that a request is owed. If it is dropped, the request fails with EIO, so no process waits for ever.
 pub(super) struct Reply {
     /// `None` once the reply is sent.
@@ -90,11 +117,7 @@ impl Reply {
 
     fn write(&mut self, errno: i32, body: &[u8]) {
         let Some(file) = self.file.take() else { return };
-        let mut header = [0; REPLY_HEADER_LEN];
-        let mut fields = header.as_mut_slice();
-        fields.put_u32_ne((REPLY_HEADER_LEN + body.len()) as u32);
-        fields.put_i32_ne(-errno);
-        fields.put_u64_ne(self.request.0);
+        let header = header(self.request, -errno, body.len());
         // After an unmount or an abort the kernel no longer knows the request.
         if let Err(error) = file.get_ref().write_vectored(&[IoSlice::new(&header), IoSlice::new(body)])
             && !matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENODEV))

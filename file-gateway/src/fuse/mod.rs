@@ -3,6 +3,7 @@
 //! The kernel checks permissions (`default_permissions`). It caches pages, and names and attributes for the rest of the
 //! mount's lease. It writes through: its write-back cache would ignore sizes that other mounts have changed.
 
+pub mod abort;
 mod content;
 pub mod control;
 mod convert;

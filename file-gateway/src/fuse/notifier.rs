@@ -1,7 +1,8 @@
 //! Notifications to the kernel, none of which outlives the reactor.
 //!
 //! A notification may wait in the kernel for a reply, where not even SIGKILL ends it. Its thread also keeps the connection open.
-//! A process that exits meanwhile would therefore hang for ever, and so would the programs that use its files.
+//! A process that exits meanwhile would therefore hang for ever, and so would the programs that use its files. For a process that is
+//! killed, another one [aborts](super::abort) the connection.
 
 use std::io;
 

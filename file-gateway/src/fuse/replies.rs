@@ -72,7 +72,9 @@ pub(super) fn send(service: &Service, root: Root, reply: Reply, answer: FuseAnsw
         FuseAnswer::Xattr { value, room } if room < value.len() => return reply.fail(libc::ERANGE),
         FuseAnswer::Xattr { value, .. } => return reply.send(&value),
         FuseAnswer::Lock(lock) => {
-            body.put(&[lock.first, lock.last], &[convert::lock_type(lock.kind()).cast_unsigned(), lock.pid]);
+            // The kernel refuses a range that ends beyond the largest offset, as that of a reservation does.
+            let range = [lock.first, lock.last].map(|offset| offset.min(i64::MAX.cast_unsigned()));
+            body.put(&range, &[convert::lock_type(lock.kind()).cast_unsigned(), lock.pid]);
         }
         FuseAnswer::Offset(offset) => body.put(&[offset], &[]),
     }

@@ -2,7 +2,7 @@
 
 use std::ffi::CString;
 use std::mem::ManuallyDrop;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -16,6 +16,7 @@ use platform::Platform;
 use platform::stop::Stop;
 use platform::tasks::TaskHandle;
 
+use super::abort::AbortHandle;
 use super::convert::Root;
 use super::device::Device;
 use super::dispatch::Dispatcher;
@@ -58,6 +59,7 @@ pub struct Session {
     platform: Platform,
     service: Rc<Service>,
     unmounter: SessionUnmounter,
+    descriptor: OwnedFd,
     ended: Stop,
     /// Tells the kernel of what other clients have changed and deleted.
     notifying: TaskHandle<()>,
@@ -80,6 +82,7 @@ impl Session {
         let mounting = move || fuser::Session::new(offer, &options.place, &config(&options));
         let mut session = platform.blocking_pool().run(mounting).await?;
         let device = Device::watch(session.as_fd())?;
+        let descriptor = session.as_fd().try_clone_to_owned()?;
         let unmounter = session.unmount_callable();
         let notifier = Notifier::new(session.notifier(), exit.clone());
         let expiry = Expiry::start(platform, notifier.clone())?;
@@ -109,7 +112,12 @@ impl Session {
             reactor.blocking_pool().run(move || drop(ManuallyDrop::into_inner(session))).await;
             ending.begin();
         });
-        Ok(Session { platform: platform.clone(), service, unmounter, ended, notifying })
+        Ok(Session { platform: platform.clone(), service, unmounter, descriptor, ended, notifying })
+    }
+
+    /// See [`AbortHandle`]. `connection` is the minor number of the mount's `st_dev`, if that is known.
+    pub fn abort_handle(&self, connection: Option<u32>) -> io::Result<AbortHandle> {
+        AbortHandle::open(connection, self.descriptor.as_fd())
     }
 
     /// Waits until it has been unmounted.

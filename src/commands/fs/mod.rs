@@ -5,6 +5,7 @@ pub mod flags;
 mod holders;
 mod local_rescue;
 pub mod mount;
+pub mod mount_guard;
 mod mount_place;
 mod nfs_mount;
 pub mod tree;

@@ -24,6 +24,7 @@ use platform::Platform;
 use platform::stop::Stop;
 use proto::tree::errno::Errno;
 
+use super::mount_guard::MountGuard;
 use super::mount_place;
 use super::nfs_mount::NfsMount;
 use super::tree::{Tree, failure, split};
@@ -330,10 +331,19 @@ async fn serve(platform: Platform, settings: Settings, log: Option<OwnedFd>) -> 
     mount_place::require_free(&fuse.place)?;
     let mount = Rc::new(tree.mount().await?);
     let subject = format!("{} on {}", fuse.source, fuse.place.display());
+    let place = fuse.place.clone();
     let options = Options { root: root.inode, ..fuse };
     let exit = Stop::default();
+    let mut guard = None;
     let served = match Session::start(&platform, Rc::clone(&mount), options, exit.clone()).await {
         Ok(session) => {
+            // Nothing is served before the next `await`, so no notification goes without the guard.
+            match session.abort_handle(mount_place::connection(&place)).and_then(MountGuard::start) {
+                Ok(started) => guard = Some(started),
+                Err(error) => {
+                    tracing::warn!(%error, "the mount has no guard; if it is killed, it may need `umount -f`")
+                }
+            }
             drop(starting);
             announce(&subject, log.as_ref(), is_detached);
             select(pin!(signal), pin!(session.ended())).await;
@@ -353,6 +363,9 @@ async fn serve(platform: Platform, settings: Settings, log: Option<OwnedFd>) -> 
     }
     exit.begin();
     exit.finished().await;
+    if let Some(guard) = guard {
+        guard.dismiss();
+    }
     finished.and(served)
 }
 

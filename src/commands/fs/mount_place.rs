@@ -38,6 +38,16 @@ pub fn mounted_tree(place: &Path) -> io::Result<Option<String>> {
     Ok(String::from_utf8_lossy(&std::fs::read("/proc/self/mountinfo")?).lines().find_map(source))
 }
 
+/// The kernel's number for the connection of the newest tree on a real path. It sends no request to that mount.
+pub fn connection(place: &Path) -> Option<u32> {
+    let table = std::fs::read("/proc/self/mountinfo").ok()?;
+    let table = String::from_utf8_lossy(&table);
+    let escaped = escaped(place);
+    let line =
+        table.lines().rfind(|line| line.split(' ').nth(4) == Some(&escaped) && line.contains(" - fuse.bixi "))?;
+    line.split(' ').nth(2)?.strip_prefix("0:")?.parse().ok()
+}
+
 /// The id of the export that is mounted on a real path by NFS, unless another mount hides it.
 pub fn mounted_export(place: &Path) -> Option<String> {
     let table = std::fs::read("/proc/self/mountinfo").ok()?;
