@@ -70,6 +70,10 @@ impl Settings {
         }
         let authorities = s3.sign_in.ca_file.as_deref().map(config::machine::read_authorities).transpose();
         s3.sign_in.tls = authorities.map_err(|why| Failure::usage(format!("ca_file of [sign_in]: {why}")))?;
+        for (name, issuer) in &mut s3.issuers {
+            let authorities = issuer.ca_file.as_deref().map(config::machine::read_authorities).transpose();
+            issuer.tls = authorities.map_err(|why| Failure::usage(format!("ca_file of [s3.issuers.{name}]: {why}")))?;
+        }
         let notify = notify::load(&args.notify, &mut s3)?;
         let node = NodeConfig {
             dirs: args.dirs.clone(),

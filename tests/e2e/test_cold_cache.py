@@ -116,19 +116,29 @@ def test_the_cache_of_another_cluster_is_left_alone(home, tmp_path):
     assert home.cache.read_bytes() == before
 
 
-def test_flags_that_cannot_work_are_refused(home, tmp_path):
+@pytest.mark.parametrize(
+    ("place", "size", "words"),
+    [("new", "900T", "but only"), ("cache/cold-cache/below", "8M", "--cache-dir"), ("dangling", "8M", "--cache-dir"), ("cache", "8M", "--cache-dir")],
+    ids=["full", "no directory", "missing", "in use"],
+)
+def test_a_node_serves_without_a_cache_disk_that_it_cannot_use(home, tmp_path, place, size, words):
+    (tmp_path / "dangling").symlink_to(tmp_path / "unmounted/cache")
+    with running_cloud(tmp_path / "other") as cloud, running_source(tmp_path / "other/home", *flags(tmp_path / place, size)) as other:
+        store(other, cloud, BODY)
+        assert read(other.server) == BODY
+        other.finding("cache_failing", words)
+
+
+def test_flags_that_cannot_work_are_refused(tmp_path):
     machine = Machine(tmp_path)
     (tmp_path / "link").symlink_to(machine.folder)
     for argv, words in [
-        (flags(tmp_path / "new", "900T"), r"900(\.0)? TiB, but only [\d.]+ .iB are free"),
         (flags(tmp_path / "new", "1K"), "at least"),
         (flags(tmp_path / "new", "much"), "much"),
         (flags(tmp_path / "new")[:2], "--cache-size"),
         (flags(tmp_path / "new")[2:], "--cache-dir"),
         (flags(machine.dirs[0] / "cache"), "--cache-dir"),
         (flags(tmp_path / "absent/../link/disk0/cache"), "outside the data"),
-        (flags(home.cache), "--cache-dir"),
-        (flags(home.cache.parent), "--cache-dir"),
     ]:
         assert re.search(words, machine.refused_start(*argv, code=USAGE)), argv
 

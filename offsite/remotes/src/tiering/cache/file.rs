@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use platform::Platform;
 use platform::buffer::{BLOCK, Buffer};
-use platform::disk::{Disk, DiskError, File, Open, is_device_error};
+use platform::disk::{Disk, DiskError, File, Open};
 use proto::disk::cold_cache::CacheLabel;
 use types::ids::ClusterId;
 use types::size::format_size;
@@ -28,7 +28,7 @@ pub struct CacheConfig {
 /// The cache's directory, locked and with room for the file.
 pub struct CacheDirectory {
     pub(super) config: CacheConfig,
-    /// Why its device cannot be used, if it cannot.
+    /// Why it cannot be used, if it cannot.
     disk: Result<Disk, String>,
 }
 
@@ -42,7 +42,7 @@ pub(super) struct CacheFile {
 }
 
 impl CacheDirectory {
-    /// Fails if the operator has asked for what cannot work. A device that fails or hangs does not keep the node from starting.
+    /// Fails only if the size could work on no disk. A disk that is missing, full, failing or hanging does not keep the node from starting.
     pub async fn open(platform: &Platform, config: CacheConfig) -> Result<CacheDirectory, String> {
         let wanted = format_size(config.size);
         if config.size < SIZE_MIN {
@@ -52,12 +52,9 @@ impl CacheDirectory {
             Ok(Ok((disk, free))) if free >= config.size => Ok(disk),
             Ok(Ok((_, free))) => {
                 let dir = config.dir.display();
-                return Err(format!("--cache-size is {wanted}, but only {} are free in {dir}", format_size(free)));
+                Err(format!("--cache-size is {wanted}, but only {} are free in {dir}", format_size(free)))
             }
-            Ok(Err(error)) => match &error {
-                DiskError::Io { source, .. } if is_device_error(source) => Err(describe(&error)),
-                _ => return Err(format!("--cache-dir: {}", describe(&error))),
-            },
+            Ok(Err(error)) => Err(format!("--cache-dir: {}", describe(&error))),
             Err(_) => Err(format!("{} does not answer", config.dir.display())),
         };
         Ok(CacheDirectory { config, disk })
