@@ -291,6 +291,16 @@ def test_a_redirect_keeps_the_query(site, path, place):
     site.configure(**INDEX, RoutingRules=[rule("ruled", ReplaceKeyWith="new")])
     site.put("moved", WebsiteRedirectLocation="/new")
     assert site.visit(f"{path}?a=b%20c&d").headers["location"].removeprefix(f"http://{site.host}") == f"{place}?a=b%20c&d"
+    assert site.visit(f"{path}?").headers["location"].removeprefix(f"http://{site.host}") == place
+
+
+@long
+@pytest.mark.parametrize(("host", "written"), [("other.test/docs", "other.test/docs"), ("other.test:81/a b/猫", "other.test:81/a%20b/%E7%8C%AB")])
+def test_the_host_name_of_a_redirect_may_have_a_path(site, host, written):
+    for configuration in {"RedirectAllRequestsTo": {"HostName": host}}, INDEX | {"RoutingRules": [rule(HostName=host)]}:
+        site.configure(**configuration)
+        assert site.configuration() == configuration
+        assert site.shows("/guide?a") == (301, f"http://{written}/guide?a")
 
 
 @long
@@ -299,7 +309,7 @@ def test_an_invalid_configuration_is_refused_and_leaves_the_old_one(root, site):
         rule(),
         rule(ReplaceKeyWith="a", ReplaceKeyPrefixWith="b"),
         rule(Protocol="ftp"),
-        *[rule(HostName=host) for host in ("http://other.test", "other.test/a", "a b", "a\r\nb")],
+        *[rule(HostName=host) for host in ("http://other.test", "/a", "me@other.test/a", "a b", "a\r\nb", "other.test/a\r\nb")],
         *[rule(HttpRedirectCode=code) for code in ("200", "300", "404", "many")],
         *[rule(error=code, HostName="other.test") for code in ("200", "600", "many")],
         rule(HostName="other.test") | {"Condition": {}},

@@ -24,6 +24,7 @@ struct RoutingRule {
     /// The rule applies only after the lookup has failed with this status.
     error_status: Option<u16>,
     protocol: Option<String>,
+    /// A host, and perhaps a path below it.
     host: Option<String>,
     new_prefix: Option<String>,
     new_key: Option<String>,
@@ -85,7 +86,7 @@ impl Website {
             _ => uri::encode_path(key),
         };
         let scheme = rule.protocol.as_deref().unwrap_or(origin.scheme);
-        let host = rule.host.as_deref().unwrap_or(origin.host);
+        let host = as_written(rule.host.as_deref().unwrap_or(origin.host));
         Some(Redirect { status: rule.status, location: format!("{scheme}://{host}/{path}") })
     }
 }
@@ -122,7 +123,7 @@ impl RoutingRule {
             status: StatusCode::from_u16(status).map_err(|_| Code::InvalidRequest)?,
         };
         ensure(matches!(rule.protocol.as_deref(), None | Some("http" | "https")), "The protocol is http or https.")?;
-        ensure(rule.host.as_deref().is_none_or(is_host), "HostName is a host, without a scheme or a path.")?;
+        ensure(rule.host.as_deref().is_none_or(is_host_with_path), "HostName begins with a host, without a scheme.")?;
         ensure(
             rule.new_key.is_none() || rule.new_prefix.is_none(),
             "A rule replaces the key or its prefix, not both.",
@@ -134,6 +135,12 @@ impl RoutingRule {
 /// Whether the text is a host, with or without a port.
 pub fn is_host(text: &str) -> bool {
     !text.contains('@') && text.parse::<Authority>().is_ok_and(|authority| !authority.host().is_empty())
+}
+
+/// AWS puts a slash and the key behind whatever a `HostName` says, and people use that to redirect into a folder.
+fn is_host_with_path(text: &str) -> bool {
+    let (host, path) = text.split_once('/').unwrap_or((text, ""));
+    is_host(host) && !host.ends_with(':') && !path.contains(char::is_control) || is_host(text)
 }
 
 /// Whether the text may be an object's `x-amz-website-redirect-location`.

@@ -180,7 +180,7 @@ impl Visit<'_> {
 
     /// The browser's query goes along, unless the redirect has its own.
     fn with_query(&self, Redirect { status, mut location }: Redirect) -> Reply {
-        if let Some(query) = self.parts.uri.query().filter(|_| !location.contains('?')) {
+        if let Some(query) = self.parts.uri.query().filter(|query| !query.is_empty() && !location.contains('?')) {
             location.insert_str(location.find('#').unwrap_or(location.len()), &format!("?{}", as_written(query)));
         }
         Reply::empty(status).with("location", &location)
