@@ -1,14 +1,17 @@
 """WebHDFS request by request: Hadoop's rules for paths, and S3's for rights, quotas and the audit log."""
 
 import concurrent.futures
+import contextlib
 import itertools
 import json
+import threading
 
 import pytest
 import requests
 
 from harness import free_port, noise, wait_for
-from identities import new_account, policy, statement
+from identities import Principal, new_account, policy, statement
+from machines import Machine, joined
 from mounts import Tree, race
 from remotes import running_source
 from sites import contents, start_site
@@ -324,3 +327,77 @@ def test_a_directory_is_whole_or_gone_after_a_kill_during_its_rename_or_deletion
         assert client().names() == []
         wait_for("the tree is empty", lambda: client()("GETCONTENTSUMMARY")["fileCount"] == 0, pause=0.3)
         site.assert_sound()
+
+
+@contextlib.contextmanager
+def opened(hdfs, path: str, **parameters):
+    """Keeps a new file open, as Hadoop does. Yields the future of its answer."""
+    begun, closing = threading.Event(), threading.Event()
+
+    def body():
+        begun.set()
+        closing.wait()
+        yield b"text"
+
+    with concurrent.futures.ThreadPoolExecutor(1) as threads:
+        answer = threads.submit(hdfs, "CREATE", path, body(), **parameters)
+        try:
+            assert begun.wait(60), answer.result()
+            yield answer
+        finally:
+            closing.set()
+
+
+@pytest.mark.long
+def test_a_file_that_is_open_takes_attributes_through_another_node(tmp_path):
+    with joined([Machine(tmp_path, name, extra=port_flags()) for name in "ab"], None) as (a, b), Tree(a) as tree:
+        holder = Principal(a.access)
+        writer, other = Hdfs(a, tree.name, holder), Hdfs(b, tree.name, holder)
+        for number, (op, parameters, creating, expected) in enumerate(
+            [
+                ("SETPERMISSION", {"permission": 660}, {}, "660"),
+                ("SETPERMISSION", {"permission": 660}, {"permission": 600, "overwrite": True}, "660"),
+                ("SETREPLICATION", {"replication": 10}, {"permission": 600}, "600"),
+                ("SETTIMES", {"accesstime": 1}, {}, "644"),
+                ("SETOWNER", {"owner": "ann", "user.name": "ann"}, {}, "644"),
+            ]
+        ):
+            with opened(writer, path := f"new{number}/file", **creating) as answer:
+                assert other(op, path, **parameters) is True, op
+                assert (other("GETFILESTATUS", path)["permission"], other("CREATE", path)) == (expected, EXISTS)
+            assert (answer.result(), other("OPEN", path), other("GETFILESTATUS", path)["permission"]) == (True, b"text", expected)
+        assert "Uploads" not in a.client().list_multipart_uploads(Bucket=tree.name)
+
+
+@pytest.mark.long
+def test_only_an_open_file_in_an_existing_directory_appears_for_its_permissions(site, hdfs):
+    def is_announced() -> bool:
+        return "Uploads" in site.s3.list_multipart_uploads(Bucket=hdfs.tree, Prefix="job/")
+
+    other = Hdfs(site.server, hdfs.tree, site.principal)
+    site.s3.create_multipart_upload(Bucket=hdfs.tree, Key="of-s3")
+    assert other("SETPERMISSION", "of-s3", permission=600) == MISSING
+    reader = as_user(site, hdfs, statement(["s3:GetObject", "s3:ListBucket", "s3:PutObjectAcl"]))
+    with opened(hdfs, "job/file") as answer:
+        wait_for("the file is announced", is_announced)
+        assert reader("SETPERMISSION", "job/file", permission=666) == other("GETFILESTATUS", "job/file") == MISSING
+        assert other("DELETE", "job") is True
+        assert other("SETPERMISSION", "job/file", permission=600) == MISSING
+    assert (answer.result(), hdfs.names(), is_announced()) == (MISSING, [], False)
+
+
+def test_errors_have_hadoops_words_and_files_belong_to_the_user_that_asks(hdfs):
+    hdfs.write("dir/file")
+    for op, path, words in [
+        *((op, "absent", "File does not exist: {}") for op in ("OPEN", "GETFILESTATUS", "LISTSTATUS", "GETCONTENTSUMMARY")),
+        ("OPEN", "dir", "Path is not a file: {}"),
+        ("CREATE", "dir/file", "{} already exists"),
+        ("MKDIRS", "dir/file/below", "Parent path is not a directory: {}"),
+        ("DELETE", "dir", "`{} is non empty': Directory is not empty"),
+    ]:
+        assert hdfs.send(op, path).json()["RemoteException"]["message"].startswith(words.format(f"/{hdfs.tree}/{path}"))
+    ann = {"user.name": "ann"}
+    listings = [hdfs("LISTSTATUS", "dir", **ann), hdfs("LISTSTATUS_BATCH", "dir", **ann)["partialListing"]["FileStatuses"]]
+    assert [listing["FileStatus"][0]["owner"] for listing in listings] == ["ann", "ann"]
+    assert [hdfs("GETFILESTATUS", "dir", **user)["owner"] for user in (ann, {})] == ["ann", "0"]
+    assert [hdfs("SETOWNER", "dir", owner=owner, **ann) for owner in ("ann", "bob")] == [True, DENIED]

@@ -1,4 +1,4 @@
-"""Hadoop's shell, Spark and fsspec on a tree, with the settings of docs/use/hadoop.md."""
+"""Hadoop's shell, MapReduce, Spark, fsspec and `hdfs` on a tree, with the settings of docs/use/hadoop.md."""
 
 import getpass
 import io
@@ -9,13 +9,14 @@ import subprocess
 import sys
 
 import pytest
+import requests
 
 from harness import noise, wait_for
 from machines import Machine, joined
 from mounts import Tree
 from remotes import running_source
 from sites import contents
-from webhdfs import address, port_flags
+from webhdfs import Hdfs, address, port_flags
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 
@@ -42,6 +43,50 @@ rows = spark.range({ROWS}, numPartitions=4).select(functions.udf(pause, "long")(
 spark.range(10).write.parquet(table)
 rows.withColumn("text", functions.sha1(rows.id.cast("string"))).write.mode("overwrite").parquet(table)
 print("result", *spark.read.parquet(table).agg(functions.count("text"), functions.sum("id")).first())
+"""
+LOGGED_JOB = """
+import sys
+from pyspark.sql import SparkSession
+
+settings = {"spark.ui.enabled": False, "spark.eventLog.enabled": True, "spark.eventLog.compress": False, "spark.eventLog.dir": sys.argv[1]}
+SparkSession.builder.master("local[1]").config(map=settings).getOrCreate().stop()
+"""
+# A local job gets a staging directory of its own. Jobs on a cluster share one, which Hadoop checks before each.
+STAGING = """
+import org.apache.hadoop.conf.Configuration;
+import org.apache.hadoop.fs.*;
+import org.apache.hadoop.fs.permission.FsPermission;
+import org.apache.hadoop.mapreduce.*;
+import org.apache.hadoop.mapreduce.lib.input.FileInputFormat;
+import org.apache.hadoop.mapreduce.lib.output.FileOutputFormat;
+
+public class Staging {
+    public static void main(String[] arguments) throws Exception {
+        Path top = new Path(arguments[0]);
+        Configuration configuration = new Configuration();
+        configuration.set("hadoop.tmp.dir", arguments[1]);
+        FileSystem files = top.getFileSystem(configuration);
+        try (FSDataOutputStream input = FileSystem.create(files, new Path(top, "input"), new FsPermission("640"))) {
+            input.writeBytes("line");
+        }
+        // The runner of local jobs stages on the local disk, so the directory that YARN would use is named here.
+        Cluster same = new Cluster(configuration) {
+            @Override
+            public Path getStagingAreaDir() {
+                return new Path(top, "staging");
+            }
+        };
+        for (String output : new String[] {"first", "second"}) {
+            JobSubmissionFiles.getStagingDir(same, configuration);
+            Job job = Job.getInstance(configuration);
+            FileInputFormat.addInputPath(job, new Path(top, "input"));
+            FileOutputFormat.setOutputPath(job, new Path(top, output));
+            if (!job.waitForCompletion(true)) {
+                System.exit(1);
+            }
+        }
+    }
+}
 """
 
 
@@ -94,6 +139,48 @@ def test_hadoops_shell(site, tmp_path):
     assert "deep" not in "".join(contents(site.s3, tree))
     shell("-rm", "-r", "~/out", "~/.Trash")
     assert contents(site.s3, tree) == {}
+
+
+def test_mapreduce_uses_its_staging_directory_twice(site, tmp_path):
+    jars = pathlib.Path(pytest.importorskip("pyspark").__file__).with_name("jars")
+    tree = site.new_bucket("tree")
+    (tmp_path / "Staging.java").write_text(STAGING)
+    libraries = f"{configure_hadoop(tmp_path, [site.server], site.server)}:{jars}/*"
+    argv = ["java", "-XX:TieredStopAtLevel=1", "-cp", libraries, "Staging.java", f"webhdfs://{address(site.server)}/{tree}", tmp_path]
+    done = subprocess.run(argv, cwd=tmp_path, env={"PATH": os.environ["PATH"]}, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr[-6000:]
+    files = contents(site.s3, tree)
+    assert files["first/part-r-00000"] == files["second/part-r-00000"] == b"0\tline\n"
+    assert Hdfs(site.server, tree, site.principal)("GETFILESTATUS", "input")["permission"] == "640"
+
+
+def test_the_package_hdfs(site, tmp_path):
+    package, session, tree = pytest.importorskip("hdfs"), requests.Session(), site.new_bucket("tree")
+    session.trust_env, session.auth = False, (site.server.access.access_key, site.server.access.secret_key)
+    client = package.Client(f"http://{address(site.server)}", root=f"/{tree}", session=session)
+    (tmp_path / "local/deep").mkdir(parents=True)
+    (tmp_path / "local/deep/file").write_bytes(BODY)
+    client.upload("new", str(tmp_path / "local"))
+    client.upload("single", str(tmp_path / "local/deep/file"))
+    client.upload("single", str(tmp_path / "local/deep/file"), overwrite=True)
+    client.write("single", b"more", append=True)
+    with pytest.raises(package.HdfsError, match="already exists"):
+        client.write("single", b"other")
+    assert client.status("absent", strict=False) is None
+    assert contents(site.s3, tree) == {"new/deep/file": BODY, "single": BODY + b"more"}
+    client.download("new", str(tmp_path / "back"))
+    assert (tmp_path / "back/deep/file").read_bytes() == BODY
+
+
+def test_spark_keeps_its_event_log_in_a_tree(site, tmp_path):
+    pytest.importorskip("pyspark")
+    tree = site.new_bucket("tree")
+    environment = {"PATH": os.environ["PATH"], "SPARK_LOCAL_IP": "127.0.0.1", "PYSPARK_PYTHON": sys.executable}
+    environment["HADOOP_CONF_DIR"] = configure_hadoop(tmp_path, [site.server], site.server)
+    argv = [sys.executable, "-c", LOGGED_JOB, f"webhdfs://{address(site.server)}/{tree}"]
+    done = subprocess.run(argv, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr[-6000:]
+    assert any(b"SparkListenerApplicationEnd" in body for key, body in contents(site.s3, tree).items() if "inprogress" not in key)
 
 
 def test_fsspec(site):

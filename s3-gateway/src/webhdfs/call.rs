@@ -170,7 +170,7 @@ impl HdfsCall {
         let is_old = snapshot_path::live_path(&format!("{resource}/")).is_some();
         let needed = |action| if is_old { snapshot_path::of_old_version(action) } else { action };
         let actions = Vec::from_iter(need.rights.iter().map(|right| needed(right.action))).join(" and ");
-        Exception::AccessControl.because(format!("Permission denied: this needs {actions} for {resource}."))
+        Exception::AccessControl.because(format!("This needs {actions} for {resource}."))
     }
 }
 

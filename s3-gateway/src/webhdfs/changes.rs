@@ -6,7 +6,7 @@ use proto::tree::paths::{MakeDirectories, PathChange, RemovePath};
 
 use super::call::{EditableFile, HdfsCall, on_key};
 use super::errors::{Exception, HdfsResult, not_a_file};
-use super::json;
+use super::{json, open_file};
 use crate::authorization::permissions;
 use crate::authorization::required::{RequiredPermissions, Right};
 use crate::errors::Code;
@@ -31,7 +31,7 @@ pub async fn make_directories(call: &mut HdfsCall) -> HdfsResult<Reply> {
     let tree = writable?;
     looked.require_directories_above()?;
     if looked.view.found.is_some() && !looked.is_directory() {
-        return Err(Exception::Exists.because("It exists already, and is a file."));
+        return Err(Exception::Exists.because("Path is not a directory."));
     }
     let change = PathChange::MakeDirectories(MakeDirectories { permissions });
     call.objects().change_path(&tree, &call.path().key, None, change).await?;
@@ -106,12 +106,19 @@ pub async fn set_permissions(call: &HdfsCall) -> HdfsResult<Reply> {
 
 /// As for an ordinary user of HDFS, it succeeds only if it changes nothing. That is enough for a copy that keeps attributes.
 pub async fn set_owner(call: &HdfsCall) -> HdfsResult<Reply> {
-    let now = call.visible(&call.look().await?).await?.attributes;
+    let now = call.visible(&open_file::look(call).await?).await?.attributes;
     let stays = |name, id: u32| call.request.text(name).is_none_or(|text| text.is_empty() || text == id.to_string());
-    match stays("owner", now.uid) && stays("group", now.gid) {
+    match (stays("owner", now.uid) || call.request.text("owner") == call.request.user()) && stays("group", now.gid) {
         true => Ok(Reply::ok()),
         false => Err(Exception::AccessControl.because("Owners and groups are changed only through a mount.")),
     }
+}
+
+/// Jobs ask for more replicas of their own files. The cluster's redundancy decides that.
+pub async fn set_replication(call: &HdfsCall) -> HdfsResult<Reply> {
+    let is_file =
+        !call.path().tree.is_empty() && call.visible(&open_file::look(call).await?).await?.directory.is_none();
+    Ok(json::boolean(is_file))
 }
 
 pub async fn set_times(call: &HdfsCall) -> HdfsResult<Reply> {
@@ -134,7 +141,11 @@ async fn set_attributes(
     set: SetAttributes,
     need: fn(&str) -> RequiredPermissions,
 ) -> HdfsResult<Reply> {
-    let looked = call.look().await?;
+    let mut looked = call.look().await?;
+    if looked.view.found.is_none() {
+        call.authorize(&looked.tree, need(&call.path().key)).await?;
+        looked = open_file::look(call).await?;
+    }
     let key = if looked.is_directory() { call.path().prefix() } else { call.path().key.clone() };
     let tree = call.authorize(&looked.tree, need(&key)).await?;
     let inode = looked.view.found.ok_or(Code::NoSuchKey)?.attributes.inode;

@@ -22,7 +22,7 @@ pub async fn run(call: &mut HdfsCall) -> HdfsResult<Reply> {
         // A body can be read only once.
         if error.exception != Exception::Changed || attempts == ATTEMPTS_MAX || call.s3.incoming.is_none() {
             let to = call.request.text("destination").map(|to| format!(" to {to:.1100}")).unwrap_or_default();
-            return Err(error.exception.because(format!("{}{to}: {}", call.path(), error.message)));
+            return Err(error.about(&format!("{}{to}", call.path())));
         }
     }
 }
@@ -41,16 +41,15 @@ async fn run_once(call: &mut HdfsCall) -> HdfsResult<Reply> {
         HdfsOperation::SetOwner => return Box::pin(changes::set_owner(call)).await,
         HdfsOperation::CheckAccess => return Box::pin(reading::check_access(call)).await,
         HdfsOperation::SetTimes => return Box::pin(changes::set_times(call)).await,
+        HdfsOperation::SetReplication => return Box::pin(changes::set_replication(call)).await,
         HdfsOperation::ListStatusBatch => Box::pin(reading::list_batch(call)).await?,
         HdfsOperation::GetFileStatus | HdfsOperation::GetFileLinkStatus => {
-            json!({"FileStatus": json::file_status(&reading::status(call).await?)})
+            json!({"FileStatus": json::file_status(&reading::status(call).await?, call.request.user())})
         }
         HdfsOperation::GetContentSummary => json!({"ContentSummary": reading::summary(call).await?}),
         HdfsOperation::GetQuotaUsage => json!({"QuotaUsage": reading::summary(call).await?}),
         HdfsOperation::GetFileBlockLocations => reading::blocks(call, json::block_locations).await?,
         HdfsOperation::GetBlockLocations => reading::blocks(call, json::located_blocks).await?,
-        // Jobs ask for more replicas of their own files. The cluster's redundancy decides that.
-        HdfsOperation::SetReplication => json!({"boolean": reading::status(call).await?.directory.is_none()}),
         HdfsOperation::GetHomeDirectory => json!({"Path": "/"}),
         HdfsOperation::GetTrashRoot => json!({"Path": trash::root_in(call, &call.path().tree)?.to_string()}),
         HdfsOperation::GetTrashRoots => Box::pin(trash::roots(call)).await?,

@@ -13,6 +13,7 @@ pub type HdfsResult<T> = Result<T, HdfsError>;
 #[derive(Debug)]
 pub struct HdfsError {
     pub exception: Exception,
+    /// What it adds to the words of [`HdfsError::about`], if anything.
     pub message: String,
 }
 
@@ -23,6 +24,7 @@ pub enum Exception {
     Security,
     AccessControl,
     NotFound,
+    NotAFile,
     Exists,
     ParentNotDirectory,
     NotEmpty,
@@ -54,7 +56,7 @@ impl Exception {
             Exception::Unsupported => (StatusCode::BAD_REQUEST, "java.lang.UnsupportedOperationException"),
             Exception::Security => (StatusCode::UNAUTHORIZED, "java.lang.SecurityException"),
             Exception::AccessControl => (FORBIDDEN, "org.apache.hadoop.security.AccessControlException"),
-            Exception::NotFound => (StatusCode::NOT_FOUND, "java.io.FileNotFoundException"),
+            Exception::NotFound | Exception::NotAFile => (StatusCode::NOT_FOUND, "java.io.FileNotFoundException"),
             Exception::Exists => (FORBIDDEN, "org.apache.hadoop.fs.FileAlreadyExistsException"),
             Exception::ParentNotDirectory => (FORBIDDEN, "org.apache.hadoop.fs.ParentNotDirectoryException"),
             Exception::NotEmpty => (FORBIDDEN, "org.apache.hadoop.fs.PathIsNotEmptyDirectoryException"),
@@ -71,6 +73,21 @@ impl HdfsError {
         matches!(self.exception, Exception::Security | Exception::AccessControl)
     }
 
+    /// Begins the message with a NameNode's words for this error at `path`. Some clients look for them.
+    pub fn about(self, path: &str) -> HdfsError {
+        let words = match self.exception {
+            Exception::NotFound => format!("File does not exist: {path}"),
+            Exception::NotAFile => format!("Path is not a file: {path}"),
+            Exception::Exists => format!("{path} already exists"),
+            Exception::ParentNotDirectory => format!("Parent path is not a directory: {path}"),
+            Exception::NotEmpty => format!("`{path} is non empty': Directory is not empty"),
+            Exception::AccessControl => format!("Permission denied: {path}"),
+            Exception::Quota => format!("The DiskSpace quota of {path} is exceeded"),
+            _ => return self.exception.because(format!("{path}: {}", self.message)),
+        };
+        self.exception.because(if self.message.is_empty() { words } else { format!("{words}. {}", self.message) })
+    }
+
     pub fn reply(&self) -> Reply {
         let (status, class) = self.exception.row();
         let exception = json!({"exception": self.exception.name(), "javaClassName": class, "message": self.message});
@@ -81,18 +98,18 @@ impl HdfsError {
 }
 
 pub fn not_a_file() -> HdfsError {
-    Exception::NotFound.because("It is a directory, not a file.")
+    Exception::NotAFile.because("")
 }
 
 impl From<S3Error> for HdfsError {
     fn from(error: S3Error) -> HdfsError {
         let exception = match error.code {
-            Code::NoSuchKey => return Exception::NotFound.because("There is no such file or directory."),
+            Code::NoSuchKey => return Exception::NotFound.because(""),
             Code::NoSuchBucket => {
                 return Exception::NotFound.because("The path must begin with the name of a tree that exists.");
             }
-            Code::PreconditionFailed => return Exception::Exists.because("The file or directory exists already."),
-            Code::BucketNotEmpty => return Exception::NotEmpty.because("The directory is not empty."),
+            Code::PreconditionFailed => return Exception::Exists.because(""),
+            Code::BucketNotEmpty => return Exception::NotEmpty.because(""),
             Code::OperationAborted => return Exception::Changed.because("Another client has changed it meanwhile."),
             Code::InvalidAccessKeyId | Code::ExpiredToken => Exception::Security,
             Code::AccessDenied => Exception::AccessControl,

@@ -22,13 +22,15 @@ pub fn boolean(value: bool) -> Reply {
     reply(&json!({"boolean": value}))
 }
 
-pub fn file_status(PathEntry { name, attributes, directory }: &PathEntry) -> Value {
+/// Permissions do not bind the holder of a key, so every file shows as that of Hadoop's `user`, if the request names one. Jobs
+/// refuse a staging directory that is not their user's.
+pub fn file_status(PathEntry { name, attributes, directory }: &PathEntry, user: Option<&str>) -> Value {
     let of_file = |value: u64| if directory.is_some() { 0 } else { value };
     json!({
         "pathSuffix": name,
         "type": if directory.is_some() { "DIRECTORY" } else { "FILE" },
         "length": of_file(attributes.size),
-        "owner": attributes.uid.to_string(),
+        "owner": user.map_or_else(|| attributes.uid.to_string(), str::to_owned),
         "group": attributes.gid.to_string(),
         "permission": format!("{:o}", attributes.mode & 0o1777),
         "accessTime": tree::time::to_ms(attributes.accessed),

@@ -12,6 +12,8 @@ mod rename;
 mod trash;
 mod writing;
 
+mod open_file;
+
 pub mod call;
 pub mod sign_in;
 

@@ -103,18 +103,20 @@ pub async fn open(call: &HdfsCall) -> HdfsResult<Reply> {
 pub async fn list(call: &mut HdfsCall) -> HdfsResult<Reply> {
     const END: &str = "]}}";
     let (tree, first) = first_page(call, "").await?;
-    let beginning = format!("{{\"FileStatuses\":{{\"FileStatus\":[{}", statuses(&first).trim_start_matches(','));
+    let user = call.request.user().map(str::to_owned);
+    let entries = statuses(&first, user.as_deref());
+    let beginning = format!("{{\"FileStatuses\":{{\"FileStatus\":[{}", entries.trim_start_matches(','));
     let Some(next) = first.next else { return Ok(json::with_body(ReplyBody::Whole((beginning + END).into()))) };
-    let source = (call.objects().clone(), tree, call.path().key.clone(), call.s3.meter.clone());
+    let source = (call.objects().clone(), tree, call.path().key.clone(), call.s3.meter.clone(), user);
     let inode_of = |page: Option<&PathEntry>| page.map(|directory| directory.attributes.inode);
     let inode = inode_of(first.found.as_ref());
     let rest = stream::unfold((source, Some(next)), move |(source, after)| async move {
-        let (objects, tree, key, meter) = &source;
+        let (objects, tree, key, meter, user) = &source;
         let after = after?;
         meter.pace(1, 0).await.ok()?;
         let page = objects.list_path(tree, key, after).await;
         let page = page.inspect_err(|error| tracing::warn!(%error, "a listing breaks off")).ok()?;
-        let text = statuses(&page) + if page.next.is_none() { END } else { "" };
+        let text = statuses(&page, user.as_deref()) + if page.next.is_none() { END } else { "" };
         (inode_of(page.found.as_ref()) == inode).then(|| (Bytes::from(text), (source, page.next)))
     });
     Ok(json::with_body(ReplyBody::Delayed(Box::pin(stream::iter([beginning.into()]).chain(rest)))))
@@ -130,7 +132,7 @@ pub async fn list_batch(call: &mut HdfsCall) -> HdfsResult<Value> {
         page.next = second.next;
     }
     let held_back = page.entries.pop_if(|_| page.next.is_some());
-    let entries = Vec::from_iter(page.entries.iter().map(json::file_status));
+    let entries = Vec::from_iter(page.entries.iter().map(|entry| json::file_status(entry, call.request.user())));
     Ok(json!({"DirectoryListing": {
         "partialListing": {"FileStatuses": {"FileStatus": entries}},
         "remainingEntries": held_back.iter().len(),
@@ -156,6 +158,6 @@ async fn first_page(call: &mut HdfsCall, after: &str) -> HdfsResult<(BucketInfo,
 }
 
 /// Each entry follows a comma.
-fn statuses(page: &PathView) -> String {
-    page.entries.iter().flat_map(|entry| [",".to_owned(), json::file_status(entry).to_string()]).collect()
+fn statuses(page: &PathView, user: Option<&str>) -> String {
+    page.entries.iter().flat_map(|entry| [",".to_owned(), json::file_status(entry, user).to_string()]).collect()
 }

@@ -116,6 +116,11 @@ impl HdfsRequest {
         self.parameters.get(name).map(String::as_str)
     }
 
+    /// The name of Hadoop's user. It proves nothing.
+    pub fn user(&self) -> Option<&str> {
+        self.text("user.name").filter(|name| (1..=NAME_LEN_MAX).contains(&name.len()))
+    }
+
     /// A number or a boolean. As in Hadoop, an empty value and `null` count as none.
     pub fn value<T: FromStr>(&self, name: &str) -> HdfsResult<Option<T>> {
         let text = self.text(name).filter(|text| !["", "null"].contains(text));
@@ -134,7 +139,7 @@ impl HdfsRequest {
 
     pub fn invalid(&self, name: &str) -> HdfsError {
         illegal(match self.text(name) {
-            Some(value) => format!("The parameter {name} cannot be \"{value:.80}\"."),
+            Some(value) => format!("Invalid value for webhdfs parameter \"{name}\": {value:.80}"),
             None => format!("The parameter {name} is missing."),
         })
     }

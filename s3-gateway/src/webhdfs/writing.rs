@@ -16,6 +16,7 @@ use types::names::ObjectKey;
 use super::call::{EditableFile, HdfsCall, SECOND_STEP};
 use super::errors::{Exception, HdfsResult, not_a_file};
 use super::memory::FileMemory;
+use super::open_file::{ANNOUNCE_AFTER, Announcement};
 use crate::authorization::snapshot_path;
 use crate::body::payload::Payload;
 use crate::body::receive::{Expected, Received, Receiver};
@@ -49,6 +50,9 @@ struct Transfer<'a> {
     memory: FileMemory,
     /// The inode of a new file's directory, unless that is the top of the tree.
     directory: Option<u64>,
+    announcement: Announcement,
+    /// The permissions that a new file still has to get.
+    permissions: Option<u32>,
 }
 
 /// The file appears whole when the body ends. Without `overwrite`, exactly one of racing writers succeeds.
@@ -70,11 +74,11 @@ pub async fn create(call: &mut HdfsCall) -> HdfsResult<Reply> {
     }
     let mut meta = ObjectMeta { owner: tree.owner.clone(), ..ObjectMeta::default() };
     acl::for_new_object(&call.s3, &tree, &mut meta).await?;
-    Transfer::begin(call, &tree)?.create(meta, &conditions).await?;
-    if permissions.is_some() {
-        let set = Box::new(SetAttributes { mode: permissions, ..SetAttributes::default() });
-        call.objects().change_path(&tree, &call.path().key, None, PathChange::SetAttributes(set)).await?;
-    }
+    let announcement = Announcement::of_new_file(call.s3.gateway.platform.clock().now(), &meta, permissions);
+    let mut transfer = Transfer { announcement, permissions, ..Transfer::begin(call, &tree)? };
+    let created = transfer.create(meta, &conditions).await;
+    transfer.announcement.withdraw(transfer.call, &tree).await;
+    created?;
     Ok(Reply::empty(StatusCode::CREATED))
 }
 
@@ -118,7 +122,7 @@ async fn authorize_new_file(
     refuse_in_snapshot(call)?;
     looked.require_directories_above()?;
     if looked.is_directory() {
-        return Err(Exception::Exists.because("It exists already, and is a directory."));
+        return Err(Exception::Exists.because("It is a directory."));
     }
     if conditions.absent && looked.view.found.is_some() {
         return Err(Code::PreconditionFailed.into());
@@ -131,7 +135,7 @@ async fn authorize_new_file(
         && let Some((above, _)) = call.path().key.rsplit_once('/')
         && call.objects().stat_path(&tree, above).await?.found.is_none()
     {
-        return Err(Exception::NotFound.because("Its directory does not exist."));
+        return Err(Exception::NotFound.because("Parent directory doesn't exist."));
     }
     Ok(tree)
 }
@@ -149,16 +153,37 @@ impl<'a> Transfer<'a> {
         let memory = FileMemory::new(gateway, call.s3.meter.holder());
         let incoming = call.s3.incoming.take().ok_or(Code::InternalError)?;
         let payload = Payload::of_any_length(&gateway.platform, incoming, IDLE_MAX);
-        Ok(Transfer { key: call.s3.key()?, call, tree, payload, memory, directory: None })
+        let key = call.s3.key()?;
+        let announcement = Announcement::None;
+        Ok(Transfer { key, call, tree, payload, memory, directory: None, announcement, permissions: None })
     }
 
-    async fn create(mut self, mut meta: ObjectMeta, conditions: &WriteConditions) -> HdfsResult<()> {
+    async fn create(&mut self, meta: ObjectMeta, conditions: &WriteConditions) -> HdfsResult<()> {
+        self.store(meta, conditions).await?;
+        if self.permissions.is_some() {
+            let set = Box::new(SetAttributes { mode: self.permissions, ..SetAttributes::default() });
+            self.call.objects().change_path(self.tree, self.key.as_str(), None, PathChange::SetAttributes(set)).await?;
+        }
+        Ok(())
+    }
+
+    /// The conditions of the commit. A placeholder has the permissions that were chosen last, and the file inherits them.
+    async fn conditions_at_close(&mut self, asked: &WriteConditions) -> HdfsResult<WriteConditions> {
+        let Some(of_placeholder) = self.announcement.placeholder(self.call, self.tree).await? else {
+            return Ok(asked.clone());
+        };
+        self.permissions = None;
+        Ok(if asked.absent { of_placeholder } else { asked.clone() })
+    }
+
+    async fn store(&mut self, mut meta: ObjectMeta, conditions: &WriteConditions) -> HdfsResult<()> {
         let objects = self.call.objects();
         self.directory = Box::pin(self.make_directory()).await?;
         let first = self.receive(objects.writer(self.tree)).await?;
         if first.is_last {
             first.received.store_in(&mut meta);
-            return Ok(objects.put(self.tree, &self.key, first.writer, meta, conditions).await.map(drop)?);
+            let conditions = Box::pin(self.conditions_at_close(conditions)).await?;
+            return Ok(objects.put(self.tree, &self.key, first.writer, meta, &conditions).await.map(drop)?);
         }
         let upload = objects.create_upload(self.tree, &self.key, meta, "").await?.upload_id;
         let completed = Box::pin(self.upload(&upload, first, conditions)).await;
@@ -214,7 +239,8 @@ impl<'a> Transfer<'a> {
         let digests = Vec::from_iter(parts.iter().filter_map(|part| hex_decode(&part.etag)).flatten());
         let meta =
             ObjectMeta { etag: format!("{}-{}", hex_encode(&md5(&digests)), parts.len()), ..ObjectMeta::default() };
-        Ok(objects.complete_upload(self.tree, &self.key, upload, &parts, meta, conditions).await.map(drop)?)
+        let conditions = self.conditions_at_close(conditions).await?;
+        Ok(objects.complete_upload(self.tree, &self.key, upload, &parts, meta, &conditions).await.map(drop)?)
     }
 
     async fn receive(&mut self, mut writer: BlobWriter) -> HdfsResult<Part> {
@@ -223,8 +249,13 @@ impl<'a> Transfer<'a> {
         while receiver.received_len() < PART_LEN {
             let mut arriving = pin!(self.payload.next());
             let piece = loop {
-                match gateway.platform.clock().timeout(IDLE_AFTER, &mut arriving).await {
+                if self.announcement.is_pending() {
+                    Box::pin(self.announcement.make_if_due(self.call, self.tree)).await;
+                }
+                let patience = if self.announcement.is_pending() { ANNOUNCE_AFTER / 4 } else { IDLE_AFTER };
+                match gateway.platform.clock().timeout(patience, &mut arriving).await {
                     Ok(piece) => break piece?,
+                    Err(_) if self.announcement.is_pending() => {}
                     Err(_) => self.memory.give_back(&mut receiver, &mut writer).await?,
                 }
             };
