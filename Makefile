@@ -107,7 +107,8 @@ PACKAGES := clang libclang-dev cmake make pkg-config protobuf-compiler fuse3 pyt
 # What only some targets need.
 TEST_PACKAGES := acl attr libcap2-bin dpkg-dev openssl chromium systemd $(if $(shell command -v npm),,nodejs npm)
 LONG_TEST_PACKAGES := debootstrap systemd-container restic postgresql radosgw ceph-mon ceph-osd fonts-inter fonts-wqy-microhei \
-                      slapd ldap-utils nats-server rabbitmq-server default-jre-headless
+                      slapd ldap-utils nats-server rabbitmq-server default-jdk-headless \
+                      samba samba-ad-provision samba-dsdb-modules samba-vfs-modules tinyproxy-bin
 deb: PACKAGES += dpkg-dev
 counters: PACKAGES += valgrind
 test e2e: PACKAGES += $(TEST_PACKAGES)
@@ -430,6 +431,7 @@ clients: setup venv
 	@"$(VENV)/bin/pip" install --quiet --disable-pip-version-check -c tests/requirements.txt -r tests/requirements-long.txt
 	[ -d "$(CLIENTS)/node_modules/@aws-sdk/s3-request-presigner" ] ||
 	  npm install --loglevel=error --prefix "$(CLIENTS)" @aws-sdk/{client-s3,s3-request-presigner}@3.1184.0
+	[ -d "$(CLIENTS)/node_modules/oidc-provider" ] || npm install --loglevel=error --prefix "$(CLIENTS)" oidc-provider@8.8.1
 	if ! command -v micromamba >/dev/null; then
 	  echo "clients: without micromamba, put minio, mc, garage, aws2, restic-new (restic 0.17 or later) and docker-compose on the path yourself"
 	elif [ ! -x "$(CLIENTS)/conda/bin/aws2" ] || [ ! -x "$(CLIENTS)/conda/bin/garage" ] || [ ! -x "$(CLIENTS)/conda/bin/restic-new" ]; then

@@ -11,11 +11,13 @@ import hashlib
 import hmac
 import json
 import pathlib
+import select
 import signal
 import socket
 import socketserver
 import ssl
 import struct
+import subprocess
 import threading
 
 import pytest
@@ -100,6 +102,28 @@ class Nats(Daemon):
             for number in range(len(self.messages) + 1, last + 1):
                 self.messages.append(self.call(self.streams.get_msg("events", number)).data)
         return list(self.messages)
+
+
+class TlsFirst(InThread, socketserver.ThreadingTCPServer):
+    """Puts TLS before a plain port. So NATS greets after the handshake, as it does since 2.10 with `handshake_first`."""
+
+    def __init__(self, port: int, certificate: Certificate):
+        super().__init__(("127.0.0.1", 0), None)
+        self.port, self.plain_port, self.certificate = self.server_address[1], port, certificate
+
+    def finish_request(self, request, _):
+        with (
+            contextlib.suppress(OSError),
+            self.certificate.for_server().wrap_socket(request, server_side=True) as client,
+            socket.create_connection(("127.0.0.1", self.plain_port)) as server,
+        ):
+            while data := (source := select.select([client, server], [], [])[0][0]).recv(1 << 20):
+                (server if source is client else client).sendall(data)
+
+
+def rabbitmqctl(broker: Daemon, *argv) -> str:
+    environment = broker.environment | {"RABBITMQ_CTL_DIST_PORT_MIN": str(port := free_port()), "RABBITMQ_CTL_DIST_PORT_MAX": str(port)}
+    return subprocess.check_output(["/usr/lib/rabbitmq/bin/rabbitmqctl", "--quiet", *argv], env=environment, text=True, timeout=PATIENCE)
 
 
 @contextlib.contextmanager
@@ -259,6 +283,8 @@ class KafkaProxy(InThread, socketserver.ThreadingTCPServer):
         super().__init__(("127.0.0.1", 0), None)
         self.port, self.broker_port, self.proxies = self.server_address[1], broker_port, proxies
         self.certificate, self.sasl, self.knows_password = certificate, sasl, True
+        # Questions about the partitions of `events` are answered with those of this topic, whose name is as long.
+        self.described_topic = b"events"
 
     def finish_request(self, request, _):
         with contextlib.suppress(OSError, EOFError):
@@ -270,8 +296,10 @@ class KafkaProxy(InThread, socketserver.ThreadingTCPServer):
     def relay(self, client, requests) -> None:
         with socket.create_connection(("127.0.0.1", self.broker_port)) as broker, broker.makefile("rb") as answers:
             while True:
-                broker.sendall(sized(request := read_frame(requests)))
-                answer = read_frame(answers)
+                request = read_frame(requests)
+                topic = self.described_topic if int.from_bytes(request[:2]) == METADATA else b"events"
+                broker.sendall(sized(request.replace(b"events", topic)))
+                answer = read_frame(answers).replace(topic, b"events")
                 for proxy in self.proxies if int.from_bytes(request[:2]) == METADATA else []:
                     answer = answer.replace(*(b"127.0.0.1" + port.to_bytes(4) for port in (proxy.broker_port, proxy.port)))
                 client.sendall(sized(answer))

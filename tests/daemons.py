@@ -24,9 +24,9 @@ def installed(name: str) -> str:
     return path or pytest.skip(f"needs {name}, which `make clients` installs")
 
 
-def is_listening(port: int) -> bool:
+def is_listening(port: int, host: str = "127.0.0.1") -> bool:
     with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
+        return probe.connect_ex((host, port)) == 0
 
 
 class Certificate:
@@ -45,7 +45,8 @@ class Certificate:
 class Daemon:
     """A process that is ready once it listens on all its ports. It can be killed and started again."""
 
-    def __init__(self, folder: pathlib.Path, argv: list, ports: list, environment: dict | None = None):
+    def __init__(self, folder: pathlib.Path, argv: list, ports: list, environment: dict | None = None, host: str = "127.0.0.1"):
+        self.host = host
         self.folder, self.argv, self.ports = folder, [installed(argv[0]), *map(str, argv[1:])], ports
         self.environment = {"PATH": os.environ["PATH"], "HOME": str(folder), "LANG": "C.UTF-8", **(environment or {})}
         self.log = folder / f"{os.path.basename(argv[0])}.log"
@@ -60,7 +61,7 @@ class Daemon:
     def start(self) -> None:
         def is_ready() -> bool:
             assert self.process.poll() is None, self.log.read_text(errors="replace")[-4000:]
-            return all(map(is_listening, self.ports))
+            return all(is_listening(port, self.host) for port in self.ports)
 
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(

@@ -53,7 +53,7 @@ class ControlPlane(contextlib.ExitStack):
         self.callback(process.wait)
         self.callback(process.kill)
 
-    def start(self) -> None:
+    def start(self, issuer: str = "test") -> None:
         etcd, peer = (f"http://127.0.0.1:{free_port()}" for _ in range(2))
         self.spawn("etcd", f"--listen-client-urls={etcd}", f"--advertise-client-urls={etcd}", f"--listen-peer-urls={peer}")
         subprocess.run(["openssl", "genrsa", "-out", self.folder / "key"], check=True, capture_output=True)
@@ -63,7 +63,7 @@ class ControlPlane(contextlib.ExitStack):
             *(f"--etcd-servers={etcd}", "--bind-address=127.0.0.1", f"--secure-port={self.address.split(':')[1]}"),
             *("--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none", "--service-cluster-ip-range=10.96.0.0/24"),
             *("--authorization-mode=RBAC", "--cert-dir=.", "--token-auth-file=tokens", "--allow-privileged", "--disable-admission-plugins=ServiceAccount"),
-            *("--service-account-key-file=key", "--service-account-signing-key-file=key", "--service-account-issuer=test"),
+            *("--service-account-key-file=key", "--service-account-signing-key-file=key", f"--service-account-issuer={issuer}"),
         )
 
         def is_ready() -> bool:

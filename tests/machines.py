@@ -193,7 +193,7 @@ def keys_in(file: pathlib.Path) -> dict:
 
 def issue_certificate(stem: pathlib.Path, *addresses: str) -> None:
     """STEM.pem, which is its own authority, and STEM.key."""
-    names = ",".join(f"IP:{address}" for address in addresses)
+    names = ",".join(f"{'DNS' if address[-1].isalpha() and ':' not in address else 'IP'}:{address}" for address in addresses)
     argv = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "90"]
     argv += ["-subj", f"/CN={stem.name}", "-addext", f"subjectAltName={names}", "-addext", "basicConstraints=CA:FALSE"]
     subprocess.run([*argv, "-keyout", f"{stem}.key", "-out", f"{stem}.pem"], check=True, capture_output=True)

@@ -159,14 +159,17 @@ class SigningKey:
 class OwnProvider(InThread, http.server.ThreadingHTTPServer):
     """An OpenID provider that demands PKCE, but takes a code any number of times and signs whatever the test says."""
 
-    def __init__(self, folder: pathlib.Path, certificate: Certificate | None = None):
-        super().__init__(("127.0.0.1", 0), OwnProviderHandler)
+    def __init__(self, folder: pathlib.Path, certificate: Certificate | None = None, host: str = "127.0.0.1"):
+        super().__init__((host, 0), OwnProviderHandler)
         if certificate:
             self.socket = certificate.for_server().wrap_socket(self.socket, server_side=True)
-        self.url = f"{'https' if certificate else 'http'}://127.0.0.1:{self.server_port}"
         self.key, self.secret, self.grants = SigningKey(folder), CLIENT_SECRET, {}
-        # By path: a status and a document in place of the right ones.
+        # By path: a status, and a document or bytes, in place of the right ones.
         self.answers = {}
+        self.rename(f"{'https' if certificate else 'http'}://{host}:{self.server_port}")
+
+    def rename(self, url: str) -> None:
+        self.url = url
         self.document = {f"{name}_endpoint": f"{self.url}/{name}" for name in ("authorization", "token", "userinfo")}
         self.document |= {"issuer": self.url, "jwks_uri": f"{self.url}/keys"}
 
@@ -199,6 +202,9 @@ class OwnProviderHandler(http.server.BaseHTTPRequestHandler):
 
     def do_POST(self):
         form = dict(urllib.parse.parse_qsl(self.rfile.read(int(self.headers["content-length"])).decode()))
+        if self.path != "/token":
+            self.answer(404, {})
+            return
         client = [form.get("client_id"), form.get("client_secret")]
         if self.server.secret and "token_endpoint_auth_methods_supported" not in self.server.document:
             pair = base64.b64decode(self.headers.get("authorization", "").removeprefix("Basic ")).decode()
@@ -216,7 +222,7 @@ class OwnProviderHandler(http.server.BaseHTTPRequestHandler):
     def answer(self, status: int, document: dict):
         status, document = self.server.answers.get(self.path, (status, document))
         self.send_response(status)
-        self.send_header("content-length", str(len(body := json.dumps(document).encode())))
+        self.send_header("content-length", str(len(body := document if isinstance(document, bytes) else json.dumps(document).encode())))
         self.end_headers()
         self.wfile.write(body)
 

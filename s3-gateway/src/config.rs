@@ -11,6 +11,7 @@ use platform::tls::{ClientTls, ServerTls};
 use policy::acl::ObjectOwnership;
 use policy::network::Network;
 use s3_client::egress::Egress;
+use s3_client::proxy::{Proxy, ProxyRule};
 use serde::Deserialize;
 use telemetry::audit::config::AuditConfig;
 use telemetry::trace::span::TraceSink;
@@ -55,6 +56,13 @@ pub struct Config {
     /// Host names, addresses and CIDR ranges that outbound requests may reach although they are private or speak plain
     /// HTTP. Default: none.
     pub outbound_allow: Vec<String>,
+    /// The HTTP proxy for providers, directories, webhooks, brokers and traces, as `http://HOST:PORT` or
+    /// `http://USER:PASSWORD@HOST:PORT`. Default: none.
+    pub outbound_proxy: Option<String>,
+    /// Domains, addresses and CIDR ranges that are reached without that proxy. Default: none.
+    pub outbound_no_proxy: Vec<String>,
+    /// Identity providers of accounts that need a token or have their own certificate authority, by any name. Default: none.
+    pub issuers: BTreeMap<String, IssuerAccess>,
     /// The URL at which clients reach S3, for shared links and lines to paste. Default: the listener's.
     pub public_url: Option<String>,
     /// The OTLP/HTTP endpoint of a collector for traces. Default: none, nothing is traced.
@@ -142,6 +150,21 @@ pub struct NotifyTarget {
     pub format: Option<Dialect>,
 }
 
+/// How the keys of one OpenID Connect provider are fetched.
+#[derive(Clone, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct IssuerAccess {
+    /// The provider's URL, exactly as its tokens name it. It needs no entry in `outbound_allow`. Default: required.
+    pub url: String,
+    /// A file with the bearer token that the provider demands. It is read for each request. Default: none.
+    pub token_file: Option<PathBuf>,
+    /// The provider's certificate authorities, in PEM. Default: those of this machine.
+    pub ca_file: Option<PathBuf>,
+    /// What `ca_file` holds.
+    #[serde(skip)]
+    pub tls: Option<ClientTls>,
+}
+
 /// The dialects of S3 and of its events, by their names in the configuration.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -169,6 +192,9 @@ impl Default for Config {
             cors_allow_origins: Vec::new(),
             trusted_proxies: Vec::new(),
             outbound_allow: Vec::new(),
+            outbound_proxy: None,
+            outbound_no_proxy: Vec::new(),
+            issuers: BTreeMap::new(),
             public_url: None,
             otlp_endpoint: None,
             trace_one_in: NonZeroU64::MIN,
@@ -195,12 +221,28 @@ impl Default for Config {
 impl Config {
     /// The client for URLs that users choose.
     pub fn egress(&self, platform: &Platform) -> Egress {
-        Egress::new(platform, self.outbound_allow.clone(), self.outbound_tls.clone())
+        self.egress_trusting(platform, None)
+    }
+
+    /// The same with other certificate authorities than those of this machine.
+    pub fn egress_trusting(&self, platform: &Platform, tls: Option<ClientTls>) -> Egress {
+        let tls = tls.or_else(|| self.outbound_tls.clone());
+        Egress::new(platform, self.outbound_allow.clone(), tls).with_proxy(self.proxy_rule())
+    }
+
+    /// The client for servers that the operator has named. Without `tls` it trusts the authorities of this machine.
+    pub fn operator_egress(&self, platform: &Platform, tls: Option<ClientTls>) -> Egress {
+        Egress::of_operator(platform, tls.or_else(|| self.outbound_tls.clone())).with_proxy(self.proxy_rule())
     }
 
     /// The client for the providers through which people sign in.
     pub fn sign_in_egress(&self, platform: &Platform) -> Egress {
-        Egress::of_operator(platform, self.sign_in.tls.clone().or_else(|| self.outbound_tls.clone()))
+        self.operator_egress(platform, self.sign_in.tls.clone())
+    }
+
+    pub fn proxy_rule(&self) -> Option<ProxyRule> {
+        let proxy = Proxy::parse(self.outbound_proxy.as_deref()?)?;
+        Some(ProxyRule { proxy, exempt: self.outbound_no_proxy.clone() })
     }
 
     /// Turns on the single settings that `compatibility` includes.

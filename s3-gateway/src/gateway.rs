@@ -53,6 +53,8 @@ pub struct Gateway {
     pub issuers: Issuers,
     /// The operator's own provider, which may lie where those of accounts may not.
     pub sign_in_issuers: Issuers,
+    /// Why the tokens of that provider cannot be used, as the last sign-in has shown.
+    pub sign_in_problem: RefCell<Option<String>>,
     /// Bounds the requests of sign-ins to their providers.
     pub provider_calls: FairBudget,
     pub archive_turns: FairBudget,
@@ -82,8 +84,9 @@ impl Gateway {
         Gateway {
             platform: platform.clone(),
             directory: Directory::new(&objects, platform.clock()),
-            issuers: Issuers::new(config.egress(platform), platform.clock()),
+            issuers: Issuers::of_accounts(platform, &config),
             sign_in_issuers: Issuers::new(config.sign_in_egress(platform), platform.clock()),
+            sign_in_problem: RefCell::default(),
             provider_calls: FairBudget::new(PROVIDER_CALLS_MAX),
             archive_turns: FairBudget::new(UNPACKING_ARCHIVES_MAX),
             iam_changes: Shared::default(),

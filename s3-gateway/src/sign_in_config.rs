@@ -45,7 +45,7 @@ pub struct OidcConfig {
 #[derive(Clone, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct LdapConfig {
-    /// `ldaps://HOST[:PORT]`, or `ldap://HOST[:PORT]` for StartTLS. Default: required.
+    /// `ldaps://HOST[:PORT]`, or `ldap://HOST[:PORT]` for StartTLS; several servers have commas between them. Default: required.
     pub url: String,
     /// The entry as which users and groups are searched. Default: none, searches are anonymous.
     pub bind_dn: Option<String>,

@@ -26,6 +26,9 @@ pub fn faults(FileConfig { server, s3, audit, sign_in }: &FileConfig) -> Vec<Fau
     let of_authorities =
         |place: &[&str], file: &Option<PathBuf>| Some(Fault::new(place, read_authorities(file.as_ref()?).err()?));
     faults.extend(of_authorities(&["sign_in", "ca_file"], &sign_in.ca_file));
+    for (name, issuer) in &s3.issuers {
+        faults.extend(of_authorities(&["s3", "issuers", name, "ca_file"], &issuer.ca_file));
+    }
     for (name, target) in &s3.notify {
         faults.extend(of_authorities(&["s3", "notify", name, "ca_file"], &target.ca_file));
         if let Some(file) = &target.file {

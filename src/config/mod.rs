@@ -95,6 +95,10 @@ fn expand_paths(FileConfig { server, s3, audit, sign_in }: &mut FileConfig) -> V
     expand(&["server", "tls_key"], server.tls_key.as_mut());
     expand(&["audit", "dir"], audit.dir.as_mut());
     expand(&["sign_in", "ca_file"], sign_in.ca_file.as_mut());
+    for (name, issuer) in &mut s3.issuers {
+        expand(&["s3", "issuers", name, "ca_file"], issuer.ca_file.as_mut());
+        expand(&["s3", "issuers", name, "token_file"], issuer.token_file.as_mut());
+    }
     for (name, target) in &mut s3.notify {
         expand(&["s3", "notify", name, "ca_file"], target.ca_file.as_mut());
         expand(&["s3", "notify", name, "file"], target.file.as_mut());

@@ -45,8 +45,8 @@ fn of_ldap(ldap: &LdapConfig) -> Vec<Fault> {
         |key, is_valid: bool, why| faults.extend((!is_valid).then(|| Fault::new(&["sign_in", "ldap", key], why)));
     require(
         "url",
-        DirectoryUrl::parse(&ldap.url).is_some(),
-        "give ldaps://HOST[:PORT], or ldap://HOST[:PORT] for StartTLS",
+        DirectoryUrl::parse_all(&ldap.url).is_some(),
+        "give ldaps://HOST[:PORT], or ldap://HOST[:PORT] for StartTLS, or several with commas between them",
     );
     let is_given = |value: &Option<String>| value.as_ref().map(|text| !text.is_empty());
     let is_pair = is_given(&ldap.bind_dn) == is_given(&ldap.bind_password) && is_given(&ldap.bind_dn) != Some(false);

@@ -7,6 +7,7 @@ use cli::input::addresses::{host_and_port, is_authority, is_host, is_host_name};
 use node::gateways::event_sink::login_of;
 use policy::network::Network;
 use s3_client::egress::Url;
+use s3_client::proxy::Proxy;
 use s3_gateway::config::{Config, NotifyTarget};
 use s3_gateway::event_targets::check_name;
 use telemetry::trace::export::traces_url;
@@ -46,6 +47,9 @@ fn of_s3(s3: &Config) -> Vec<Fault> {
     check("region", FatalIfUsed, region(&s3.region));
     check("public_url", FatalIfUsed, given(&s3.public_url).map_or(Ok(()), public_url));
     check("otlp_endpoint", FatalIfUsed, given(&s3.otlp_endpoint).map_or(Ok(()), otlp_endpoint));
+    let is_proxy = given(&s3.outbound_proxy).is_none_or(|url| Proxy::parse(url).is_some());
+    let no_proxy = "give http://HOST:PORT, or http://USER:PASSWORD@HOST:PORT";
+    check("outbound_proxy", Fatal, if is_proxy { Ok(()) } else { Err(no_proxy.into()) });
     check("header_timeout_s", fatal_if(s3.header_timeout_s == 0), within(s3.header_timeout_s, TIMEOUT_S));
     check("idle_timeout_s", Warning, within(s3.idle_timeout_s, TIMEOUT_S));
     check("body_timeout_s", fatal_if(s3.body_timeout_s == 0), within(s3.body_timeout_s, TIMEOUT_S));
@@ -58,6 +62,14 @@ fn of_s3(s3: &Config) -> Vec<Fault> {
     faults.extend(of_list(["s3", "domains"], Fatal, &s3.domains, domain));
     faults.extend(of_list(["s3", "website_domains"], Fatal, &s3.website_domains, domain));
     faults.extend(of_list(["s3", "outbound_allow"], Fatal, &s3.outbound_allow, outbound_host));
+    let exempt_host = |text: &str| outbound_host(text.strip_prefix('.').unwrap_or(text));
+    faults.extend(of_list(["s3", "outbound_no_proxy"], Fatal, &s3.outbound_no_proxy, exempt_host));
+    for (name, issuer) in &s3.issuers {
+        if !Url::parse(&issuer.url).is_ok_and(|url| url.is_confidential()) {
+            let why = "give the provider's URL, with https unless it is on this machine";
+            faults.push(Fault::new(&["s3", "issuers", name, "url"], why));
+        }
+    }
     faults.extend(of_list(["s3", "cors_allow_origins"], Fatal, &s3.cors_allow_origins, cors_origin));
     faults.extend(s3.notify.iter().flat_map(|(name, target)| of_target(name, target)));
     faults

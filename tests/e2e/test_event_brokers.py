@@ -11,10 +11,10 @@ import urllib.parse
 
 import pytest
 
-from brokers import PASSWORD, USER, Kafka, Nats, RabbitQueue, rabbitmq
+from brokers import PASSWORD, USER, Kafka, Nats, RabbitQueue, TlsFirst, rabbitmq, rabbitmqctl
 from buckets import Bucket, refused
 from daemons import Certificate, InThread
-from harness import wait_for
+from harness import stays, wait_for
 from identities import unique
 from machines import CONFLICT, DRY_RUN, FAILED, NOT_FOUND, Machine, cluster_of
 
@@ -468,3 +468,50 @@ def test_a_broker_that_is_down_is_a_finding_without_any_event_until_it_is_remove
     wait_for("the finding", target.is_finding, pause=0.5)
     server.run("event-target", "remove", target.name)
     wait_for("the finding has gone", lambda: not target.is_finding(), pause=0.5)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_an_alarm_of_rabbitmq_is_named_and_leaves_one_connection_and_one_copy_of_each_event(tmp_path, rabbit):
+    with cluster_of(tmp_path, "abc") as (a, _, _):
+        target, queue = Target(a), RabbitQueue(rabbit)
+        target.add(queue.url, password=PASSWORD)
+        rabbitmqctl(rabbit, "set_vm_memory_high_watermark", "0")
+        try:
+            target.put(*KEYS)
+            wait_for("the alarm is named", lambda: "low on memory" in json.dumps(a.api("overview")["findings"]), pause=1)
+
+            def blocked() -> list:
+                return [line for line in rabbitmqctl(rabbit, "list_connections", "state", "timeout").splitlines() if "blocked" in line]
+
+            stays("one connection with heartbeats is blocked", lambda: blocked() == ["blocked\t20"], 45, pause=10)
+        finally:
+            rabbitmqctl(rabbit, "set_vm_memory_high_watermark", "0.4")
+        target.check(queue)
+        assert len(queue.received()) == len(KEYS)
+
+
+@pytest.mark.long
+def test_nats_may_begin_with_the_handshake(target, tmp_path, certificate):
+    with Nats(tmp_path, has_stream=True) as nats, TlsFirst(nats.port, certificate) as front:
+        target.add(f"nats+tls://127.0.0.1:{front.port}/s3.events?jetstream=true", password=PASSWORD, trusted=certificate)
+        target.put(*KEYS)
+        target.check(nats)
+
+
+@pytest.mark.long
+def test_kafka_gets_events_in_partitions_that_were_added_while_events_flow(target, certificate):
+    with Kafka(certificate) as kafka:
+        kafka.mock("topic_create", b"single", 1, len(kafka.BROKERS))
+        kafka.mock("partition_set_leader", b"single", 0, kafka.BROKERS[0])
+        kafka.proxies[0].described_topic = b"single"
+        target.add(kafka.url, trusted=certificate)
+
+        def used_partitions() -> set:
+            target.put(unique("key"))
+            return {record.partition() for record in kafka.records} if kafka.received() else set()
+
+        target.put(*KEYS)
+        assert wait_for("events arrive", used_partitions) == {0}
+        kafka.proxies[0].described_topic = b"events"
+        wait_for("the new partitions are used", lambda: len(used_partitions()) > 1, pause=0.3)

@@ -2,7 +2,7 @@
 
 use benches::BenchError;
 use node::NodeError;
-use s3_client::connection::ClientError;
+use s3_client::error::ClientError;
 
 /// Wrong use of the command line.
 pub const USAGE: i32 = 2;

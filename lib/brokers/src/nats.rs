@@ -2,13 +2,17 @@
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
+use std::time::Duration;
 
-use s3_client::egress::Egress;
+use s3_client::egress::{Egress, HostPort};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 
 use crate::settings::{BrokerLogin, BrokerSettings, NatsRoute};
 use crate::wire::{self, ANSWER_LEN_MAX, BrokerError, BrokerMessage, BrokerResult, BrokerStream, refused};
+
+/// A server that says nothing for this long may be waiting for TLS. It waits for two seconds.
+const GREETING_WAIT: Duration = Duration::from_millis(500);
 
 pub(crate) struct NatsConnection {
     stream: BrokerStream,
@@ -26,13 +30,9 @@ impl NatsConnection {
     ) -> BrokerResult<NatsConnection> {
         let server = &settings.servers[0];
         let mut stream = BufReader::new(egress.open(server).await?);
-        // The server speaks first, before TLS begins.
-        let greeting = read_line(&mut stream).await?;
-        let info = greeting.strip_prefix("INFO ").and_then(|json| serde_json::from_str::<Value>(json).ok());
-        let info = info.ok_or(BrokerError::Malformed)?;
         if settings.has_tls {
-            stream = BufReader::new(egress.secure(stream.into_inner(), server).await?);
-        } else if info["tls_required"] == true {
+            stream = secure(egress, server, stream).await?;
+        } else if read_greeting(&mut stream).await?["tls_required"] == true {
             return refused("it requires TLS, so the URL must begin with nats+tls://");
         }
         let BrokerLogin { user, password, token } = &settings.login;
@@ -93,6 +93,29 @@ impl NatsConnection {
         }
         Ok(())
     }
+}
+
+/// Usually the server greets before TLS begins. With its setting `handshake_first`, it greets afterwards.
+async fn secure(egress: &Egress, server: &HostPort, mut plain: BrokerStream) -> BrokerResult<BrokerStream> {
+    let clock = egress.platform().clock();
+    if clock.timeout(GREETING_WAIT, plain.fill_buf()).await.is_err() {
+        let failure = match egress.secure(plain.into_inner(), server).await.map(BufReader::new) {
+            Ok(mut secured) => return read_greeting(&mut secured).await.map(|_| secured),
+            Err(failure) => failure,
+        };
+        // The greeting may only have been late.
+        plain = BufReader::new(egress.open(server).await?);
+        if !matches!(clock.timeout(4 * GREETING_WAIT, plain.fill_buf()).await, Ok(Ok([_, ..]))) {
+            return Err(failure.into());
+        }
+    }
+    read_greeting(&mut plain).await?;
+    Ok(BufReader::new(egress.secure(plain.into_inner(), server).await?))
+}
+
+async fn read_greeting(stream: &mut BrokerStream) -> BrokerResult<Value> {
+    let line = read_line(stream).await?;
+    line.strip_prefix("INFO ").and_then(|json| serde_json::from_str(json).ok()).ok_or(BrokerError::Malformed)
 }
 
 async fn read_line(stream: &mut BrokerStream) -> BrokerResult<String> {

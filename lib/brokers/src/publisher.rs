@@ -27,8 +27,8 @@ pub struct Publisher {
 }
 
 enum OpenBroker {
-    Nats(NatsConnection),
-    Amqp(AmqpChannel),
+    Nats(Box<NatsConnection>),
+    Amqp(Box<AmqpChannel>),
     Kafka(Box<KafkaProducer>),
 }
 
@@ -63,16 +63,35 @@ impl Publisher {
         let batch = first_batch(messages.take(len_max));
         let sending = async {
             match &mut open {
-                OpenBroker::Nats(connection) => connection.publish(&batch).await,
+                OpenBroker::Nats(connection) => connection.publish(&batch).await.map(|()| batch.len()),
                 OpenBroker::Amqp(channel) => channel.publish(&batch).await,
-                OpenBroker::Kafka(producer) => producer.publish(&batch).await,
+                OpenBroker::Kafka(producer) => producer.publish(&batch).await.map(|()| batch.len()),
             }
         };
         let sent = self.egress.platform().clock().timeout(PUBLISH_TIMEOUT, sending).await;
-        sent.unwrap_or(Err(BrokerError::TimedOut)).inspect_err(|_| self.settings.servers.rotate_left(1))?;
-        self.open = Some(open);
-        self.batch_len_max = len_max.max(2 * batch.len());
-        Ok(batch.len())
+        let sent = sent.unwrap_or(Err(BrokerError::TimedOut));
+        if let Ok(_) | Err(BrokerError::Blocked(_)) = sent {
+            self.open = Some(open);
+            self.batch_len_max = len_max.max(2 * sent.as_ref().unwrap_or(&0));
+        } else {
+            self.settings.servers.rotate_left(1);
+        }
+        sent
+    }
+
+    /// Whether the broker has raised an alarm. It may still store the messages of the last call, which the next call then does not send again.
+    pub fn is_blocked(&self) -> bool {
+        matches!(&self.open, Some(OpenBroker::Amqp(channel)) if channel.is_blocked())
+    }
+
+    /// Sends a heartbeat if one is due. A connection that does not take it is closed.
+    #[boxed(?Send)]
+    pub async fn keep_alive(&mut self) {
+        if let Some(OpenBroker::Amqp(channel)) = &mut self.open
+            && !matches!(self.egress.platform().clock().timeout(OPEN_TIMEOUT, channel.keep_alive()).await, Ok(Ok(())))
+        {
+            self.open = None;
+        }
     }
 
     /// Tries one server. After a failure the next call tries the next one.
@@ -80,8 +99,12 @@ impl Publisher {
         let Publisher { egress, settings, .. } = &*self;
         let opening = async {
             Ok(match &settings.route {
-                BrokerRoute::Nats(route) => OpenBroker::Nats(NatsConnection::open(egress, settings, route).await?),
-                BrokerRoute::Amqp(route) => OpenBroker::Amqp(AmqpChannel::open(egress, settings, route).await?),
+                BrokerRoute::Nats(route) => {
+                    OpenBroker::Nats(Box::new(NatsConnection::open(egress, settings, route).await?))
+                }
+                BrokerRoute::Amqp(route) => {
+                    OpenBroker::Amqp(Box::new(AmqpChannel::open(egress, settings, route).await?))
+                }
                 BrokerRoute::Kafka(route) => {
                     OpenBroker::Kafka(Box::new(KafkaProducer::open(egress, settings, route).await?))
                 }

@@ -14,6 +14,7 @@ const REASON_CHARS_MAX: usize = 200;
 pub(crate) type BrokerStream = BufReader<Stream>;
 pub type BrokerResult<T = ()> = Result<T, BrokerError>;
 
+#[derive(Clone, PartialEq, Eq)]
 pub struct BrokerMessage {
     /// Messages with the same key keep their order.
     pub key: String,
@@ -21,7 +22,7 @@ pub struct BrokerMessage {
     pub body: String,
 }
 
-/// After any of these the connection is closed, and the caller tries again later.
+/// The caller tries again later. After any of these but `Blocked`, the connection is closed.
 #[derive(Debug, thiserror::Error)]
 pub enum BrokerError {
     #[error(transparent)]
@@ -34,6 +35,8 @@ pub enum BrokerError {
     Malformed,
     #[error("the broker refuses: {0}")]
     Refused(String),
+    #[error("the broker blocks its publishers because of an alarm: {0}")]
+    Blocked(String),
 }
 
 impl From<TryGetError> for BrokerError {
@@ -43,8 +46,11 @@ impl From<TryGetError> for BrokerError {
 }
 
 pub(crate) fn refused<T>(reason: impl AsRef<[u8]>) -> BrokerResult<T> {
-    let text = String::from_utf8_lossy(reason.as_ref());
-    Err(BrokerError::Refused(text.chars().filter(|letter| !letter.is_control()).take(REASON_CHARS_MAX).collect()))
+    Err(BrokerError::Refused(printable(reason.as_ref())))
+}
+
+pub(crate) fn printable(reason: &[u8]) -> String {
+    String::from_utf8_lossy(reason).chars().filter(|letter| !letter.is_control()).take(REASON_CHARS_MAX).collect()
 }
 
 pub(crate) async fn send(stream: &mut BrokerStream, bytes: &[u8]) -> BrokerResult {

@@ -35,8 +35,9 @@ pub enum LdapError {
     Malformed,
     #[error("it does not offer StartTLS, and no password is sent without TLS")]
     NoTls,
-    #[error("the name or the password is wrong")]
-    WrongPassword,
+    /// Active Directory's message also tells whether the password has expired, or the account is locked.
+    #[error("the name or the password is wrong{}{message}", if message.is_empty() { "" } else { ": " })]
+    WrongPassword { message: String },
     #[error("{} (LDAP result {code}{}{message})", meaning(*code), if message.is_empty() { "" } else { ": " })]
     Refused { code: u32, message: String },
 }
@@ -48,12 +49,25 @@ pub struct DirectoryUrl {
 }
 
 impl DirectoryUrl {
-    pub fn parse(url: &str) -> Option<DirectoryUrl> {
-        match url.trim_end_matches('/').split_once("://")? {
-            ("ldaps", server) => Some(DirectoryUrl { server: HostPort::parse(server, 636)?, needs_start_tls: false }),
-            ("ldap", server) => Some(DirectoryUrl { server: HostPort::parse(server, 389)?, needs_start_tls: true }),
-            _ => None,
-        }
+    /// Reads one URL or several, with commas or spaces between them. A host without a scheme has that of the one before it.
+    pub fn parse_all(urls: &str) -> Option<Vec<DirectoryUrl>> {
+        let mut scheme = "";
+        let parse = |url| {
+            let url = str::trim_end_matches(url, '/');
+            let server;
+            (scheme, server) = url.split_once("://").unwrap_or((scheme, url));
+            match scheme {
+                "ldaps" => Some(DirectoryUrl { server: HostPort::parse(server, 636)?, needs_start_tls: false }),
+                "ldap" => Some(DirectoryUrl { server: HostPort::parse(server, 389)?, needs_start_tls: true }),
+                _ => None,
+            }
+        };
+        let all: Vec<_> = urls.split([',', ' ']).filter(|url| !url.is_empty()).map(parse).collect::<Option<_>>()?;
+        (!all.is_empty()).then_some(all)
+    }
+
+    pub fn server(&self) -> &HostPort {
+        &self.server
     }
 }
 
@@ -78,7 +92,7 @@ impl LdapConnection {
     pub async fn bind(&mut self, dn: &str, password: &str) -> Result<(), LdapError> {
         // A server takes either of these as an anonymous bind, which succeeds. Some end a password at its first zero byte.
         if dn.is_empty() || password.is_empty() || password.contains('\0') {
-            return Err(LdapError::WrongPassword);
+            return Err(LdapError::WrongPassword { message: String::new() });
         }
         let version = element(INTEGER, [3]);
         self.call(BIND, &[version, element(OCTETS, dn), element(FIRST_CHOICE, password)]).await.map(drop)
@@ -101,12 +115,22 @@ impl LdapConnection {
         self.call(SEARCH, &search_fields(dn, ONLY_BASE, SearchFilter::everything(), NO_ATTRIBUTE)).await.map(drop)
     }
 
+    /// The entry's name as the directory spells it, if it exists and this connection may see it.
+    #[boxed(?Send)]
+    pub async fn find_entry(&mut self, dn: &str) -> Result<Option<String>, LdapError> {
+        Ok(self.read_entry(dn, NO_ATTRIBUTE).await?.map(|entry| entry.dn))
+    }
+
     /// The first value of one attribute of an entry, if it has one that this connection may see.
     #[boxed(?Send)]
     pub async fn attribute(&mut self, dn: &str, attribute: &str) -> Result<Option<Vec<u8>>, LdapError> {
+        Ok(self.read_entry(dn, attribute).await?.and_then(|entry| entry.value))
+    }
+
+    async fn read_entry(&mut self, dn: &str, attribute: &str) -> Result<Option<DirectoryEntry>, LdapError> {
         match self.call(SEARCH, &search_fields(dn, ONLY_BASE, SearchFilter::everything(), attribute)).await {
             Err(LdapError::Refused { code: NO_SUCH_OBJECT | INSUFFICIENT_RIGHTS, .. }) => Ok(None),
-            entries => Ok(entries?.pop().and_then(|entry| entry.value)),
+            entries => Ok(entries?.pop()),
         }
     }
 
@@ -125,7 +149,9 @@ impl LdapConnection {
                 LdapResponse::Found(entry) => entries.push(entry),
                 LdapResponse::Referral => {}
                 LdapResponse::Done { code: 0, .. } => return Ok(entries),
-                LdapResponse::Done { code: INVALID_CREDENTIALS, .. } => return Err(LdapError::WrongPassword),
+                LdapResponse::Done { code: INVALID_CREDENTIALS, message } => {
+                    return Err(LdapError::WrongPassword { message });
+                }
                 LdapResponse::Done { code, message } => return Err(LdapError::Refused { code, message }),
             }
         }

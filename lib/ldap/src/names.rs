@@ -25,6 +25,11 @@ pub fn normalise(name: &str) -> Option<String> {
     Some(components.join(","))
 }
 
+/// Whether an entry is `base` or lies below it.
+pub fn is_within(name: &str, base: &str) -> bool {
+    normalise(name).zip(normalise(base)).is_some_and(|(name, base)| format!(",{name}").ends_with(&format!(",{base}")))
+}
+
 /// Takes two hex digits, if they come next.
 pub(crate) fn take_hex(bytes: &mut &[u8]) -> Option<u8> {
     let ([high, low], rest) = bytes.split_first_chunk()?;

@@ -38,6 +38,7 @@ pub mod shared;
 pub mod signal;
 pub mod sim;
 pub mod spans;
+pub mod stagger;
 pub mod stop;
 pub mod tasks;
 pub mod text_file;

@@ -25,6 +25,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener, UnixStream};
 use self::simulated::SimListener;
 use crate::Platform;
 use crate::local_socket::{self, LocalListener};
+use crate::stagger::first_success;
 use crate::traffic::Backlog;
 use crate::world::Process;
 use crate::world::network::SimStream;
@@ -35,6 +36,8 @@ const UNIX: &str = "unix:";
 const BACKLOG: u32 = 1024;
 /// How long an accept loop waits for descriptors to become free.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
+/// How long an address may be silent before the next one of its name is tried too (RFC 8305).
+pub const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
 /// How long a peer may accept no data, in milliseconds. A merely slow client still accepts some.
 const SILENCE_MS: libc::c_int = 120_000;
 /// The kernel takes no more bytes for a connection while this many wait to be sent. Those in flight do not count.
@@ -182,16 +185,17 @@ impl Net {
         match &self.kind {
             Kind::Real => {
                 let failed = |source| NetError::Connect { addr: addr.to_owned(), source };
-                let mut refused = None;
-                for target in addresses_of(addr).await.map_err(failed)? {
-                    match connect_tcp(target).await {
-                        Ok(stream) => return Stream::tcp(stream).map_err(failed),
-                        Err(error) => refused = refused.or(Some(error)),
-                    }
-                }
-                Err(failed(refused.unwrap_or_else(|| io::ErrorKind::NotFound.into())))
+                connect_any(addresses_of(addr).await.map_err(failed)?).await.map_err(failed)
             }
             Kind::Simulated(process) => Ok(simulated::connect(process, addr).await?.into_stream()),
+        }
+    }
+
+    /// [`Net::connect`] for addresses from [`Net::resolve`].
+    pub async fn connect_resolved(&self, addresses: Vec<SocketAddr>) -> io::Result<Stream> {
+        match &self.kind {
+            Kind::Real => connect_any(addresses).await,
+            Kind::Simulated(_) => Err(io::ErrorKind::Unsupported.into()),
         }
     }
 }
@@ -383,6 +387,14 @@ fn socket_for(target: SocketAddr) -> io::Result<TcpSocket> {
     let socket = if target.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     socket.set_nodelay(true)?;
     Ok(socket)
+}
+
+/// Takes the families in turn, since often all addresses of one are silent.
+async fn connect_any(addresses: Vec<SocketAddr>) -> io::Result<Stream> {
+    let (of_v4, of_v6): (Vec<_>, Vec<_>) = addresses.into_iter().partition(SocketAddr::is_ipv4);
+    let in_turn = (0..of_v4.len().max(of_v6.len())).flat_map(|index| [of_v4.get(index), of_v6.get(index)]).flatten();
+    let connected = first_success(in_turn.copied().map(connect_tcp), || tokio::time::sleep(NEXT_ADDRESS_AFTER)).await;
+    Stream::tcp(connected.ok_or(io::ErrorKind::NotFound)??)
 }
 
 async fn connect_tcp(target: SocketAddr) -> io::Result<TcpStream> {

@@ -12,8 +12,9 @@ use bytes::Bytes;
 use platform::Platform;
 use platform::tls::ClientTls;
 
-use crate::connection::{ClientError, ClientResponse, Connection, RequestBody, Traffic};
-use crate::egress::is_link_local;
+use crate::connection::{ClientResponse, Connection, RequestBody, Traffic};
+use crate::dial::{self, Destination};
+use crate::error::ClientError;
 use crate::proxy::Proxy;
 use crate::signer::{Credentials, Signer, Unsigned, joined};
 use crate::uri;
@@ -194,31 +195,17 @@ impl Client {
             return Ok(spare);
         }
         let Endpoint { addr, tls } = &self.endpoint;
-        let host = addr.rsplit_once(':').map_or(addr.as_str(), |(host, _)| host);
-        let tunnel = self.proxy.as_ref().filter(|_| tls.is_some()).map(|proxy| (proxy, addr.as_str()));
-        let open =
-            async |first_hop: &str| Connection::open_with(&self.platform, first_hop, host, tls.as_ref(), tunnel).await;
-        let first_hop = self.proxy.as_ref().map_or(addr, |proxy| &proxy.addr);
-        if !self.refuses_link_local {
-            return open(first_hop).await;
-        }
-        // A proxy resolves names itself, so behind one only an address can be refused.
-        if host.trim_matches(['[', ']']).parse().is_ok_and(is_link_local) {
-            return Err(ClientError::LinkLocal);
-        }
-        // The name is resolved once, so the address that was checked is the one connected to.
-        let mut result = Err(ClientError::LinkLocal);
-        let addresses = match self.platform.net().resolve(first_hop).await {
-            // A simulated network has only names.
-            Err(error) if error.kind() == std::io::ErrorKind::Unsupported => return open(first_hop).await,
-            resolved => resolved.map_err(ClientError::Resolve)?,
+        let platform = &self.platform;
+        let proxy = self.proxy.as_ref();
+        let destination = match self.refuses_link_local {
+            true => Destination::of_operator(platform, addr, proxy.is_some()).await?,
+            false => Destination::Name(addr.clone()),
         };
-        for address in addresses {
-            if result.is_err() && !is_link_local(address.ip()) {
-                result = open(&address.to_string()).await;
-            }
-        }
-        result
+        let stream = match proxy.filter(|_| tls.is_none()) {
+            Some(proxy) => dial::open_proxy(platform, proxy).await?,
+            None => destination.open(platform, proxy).await?,
+        };
+        Connection::over(platform, stream, addr, dial::host_of(addr), tls.as_ref()).await
     }
 
     async fn unless_silent<T>(
@@ -240,15 +227,5 @@ impl Client {
                 return Err(ClientError::TimedOut);
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn private_addresses_are_permitted_and_link_local_ones_are_not() {
-        let verdicts = ["10.0.0.1", "169.254.0.9", "::ffff:169.254.0.9", "fe80::1"]
-            .map(|text| !super::is_link_local(text.parse().unwrap()));
-        assert_eq!(verdicts, [true, false, false, false]);
     }
 }

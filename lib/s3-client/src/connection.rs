@@ -1,4 +1,4 @@
-//! A small HTTP/1.1 client for the command line, the bench and tests: one connection, kept alive.
+//! The HTTP/1.1 client for all that Bixi calls: one connection, kept alive.
 //!
 //! It signs nothing itself (`client` does) and retries nothing. Timeouts are left to the caller:
 //! [`Connection::traffic`] distinguishes a slow connection from a stalled one.
@@ -8,7 +8,6 @@ use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
@@ -24,35 +23,12 @@ use platform::tls::ClientTls;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::mpsc;
 
+use crate::dial::{Destination, host_of};
+use crate::error::ClientError;
+use crate::proxy::USER_AGENT;
+
 /// Header lines of a response. Each field of an object's metadata takes one.
 const HEADERS_MAX: usize = 512;
-
-/// Why a request got no response.
-#[derive(Debug, thiserror::Error)]
-pub enum ClientError {
-    /// The connection could not be established.
-    #[error("cannot connect to {addr}: {why}")]
-    Connect {
-        /// The server's address.
-        addr: String,
-        /// The operating system's error.
-        why: String,
-    },
-    #[error(transparent)]
-    Resolve(io::Error),
-    /// The address is link-local, and the client was configured to refuse such addresses.
-    #[error("its address is link-local")]
-    LinkLocal,
-    /// The connection broke.
-    #[error("connection lost: {0}")]
-    Lost(#[from] hyper::Error),
-    /// A header or target that cannot be sent.
-    #[error("request cannot be sent: {0}")]
-    Request(#[from] http::Error),
-    /// The server took too long.
-    #[error("no answer in time")]
-    TimedOut,
-}
 
 pub enum RequestBody {
     /// A body that is completely in memory. It may be empty.
@@ -108,7 +84,7 @@ impl Connection {
     /// Connects to `addr` ("host:port") within ten seconds.
     #[boxed(?Send)]
     pub async fn open(platform: &Platform, addr: &str, tls: Option<&ClientTls>) -> Result<Connection, ClientError> {
-        Connection::open_as(platform, addr, addr.rsplit_once(':').map_or(addr, |(host, _)| host), tls).await
+        Connection::open_as(platform, addr, host_of(addr), tls).await
     }
 
     /// Connects to `addr`, whose certificate must be for `host`.
@@ -118,32 +94,19 @@ impl Connection {
         host: &str,
         tls: Option<&ClientTls>,
     ) -> Result<Connection, ClientError> {
-        Connection::open_with(platform, addr, host, tls, None).await
+        let stream = Destination::Name(addr.to_owned()).open(platform, None).await?;
+        Connection::over(platform, stream, addr, host, tls).await
     }
 
-    /// Like `open_as`. With `tunnel`, `addr` is that of the proxy, which is asked for a tunnel to the given HOST:PORT.
-    pub(crate) async fn open_with(
+    /// Speaks HTTP on a stream that leads to `addr`, whose certificate must be for `host`.
+    pub(crate) async fn over(
         platform: &Platform,
+        stream: Stream,
         addr: &str,
         host: &str,
         tls: Option<&ClientTls>,
-        tunnel: Option<(&crate::proxy::Proxy, &str)>,
     ) -> Result<Connection, ClientError> {
-        const TIMEOUT: Duration = Duration::from_secs(10);
         let failed = |why: String| ClientError::Connect { addr: addr.to_owned(), why };
-        let connect = platform.net().connect(addr);
-        let mut stream = match platform.clock().timeout(TIMEOUT, connect).await {
-            Ok(Ok(stream)) => stream,
-            Ok(Err(error)) => {
-                let cause = std::error::Error::source(&error).map_or(error.to_string(), ToString::to_string);
-                return Err(failed(cause));
-            }
-            Err(elapsed) => return Err(failed(elapsed.to_string())),
-        };
-        if let Some((proxy, target)) = tunnel {
-            let opened = platform.clock().timeout(TIMEOUT, proxy.open_tunnel(&mut stream, target)).await;
-            opened.map_err(|_| ClientError::TimedOut)?.map_err(failed)?;
-        }
         let host = host.trim_matches(['[', ']']);
         let stream = match tls {
             None => stream,
@@ -151,8 +114,10 @@ impl Connection {
         };
         let traffic = Traffic::default();
         let counted = Counted { stream, traffic: traffic.clone() };
-        let (sender, connection) =
-            http1::Builder::new().max_headers(HEADERS_MAX).handshake(TokioIo::new(counted)).await?;
+        let mut builder = http1::Builder::new();
+        // Nearly all clients write `Content-Length`, and some firewalls and servers take no other spelling.
+        builder.max_headers(HEADERS_MAX).title_case_headers(true);
+        let (sender, connection) = builder.handshake(TokioIo::new(counted)).await?;
         let task = async move {
             if let Err(error) = connection.await {
                 tracing::debug!(%error, "a client's connection ended badly");
@@ -183,8 +148,14 @@ impl Connection {
     ) -> Result<ClientResponse, ClientError> {
         self.sender.ready().await?;
         let mut request = Request::builder().method(method).uri(target);
-        for (name, value) in headers {
+        let given = |is_host| headers.iter().filter(move |(name, _)| (name == "host") == is_host);
+        for (name, value) in given(true).chain(given(false)) {
             request = request.header(name.as_str(), value.as_str());
+        }
+        for (name, value) in [("user-agent", USER_AGENT), ("accept", "*/*")] {
+            if request.headers_ref().is_some_and(|headers| !headers.contains_key(name)) {
+                request = request.header(name, value);
+            }
         }
         // Send an explicit length of 0: hyper would omit it, and S3 requires it.
         let is_empty = matches!(&body, RequestBody::Whole(bytes) if bytes.is_empty())

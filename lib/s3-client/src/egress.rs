@@ -1,10 +1,10 @@
 //! Requests that the gateway sends to URLs which its users or its operator chose.
 //!
 //! Invariants: for users, only public addresses and those that the operator allows are reached; a name is resolved once, and the
-//! address that was checked is the one connected to; redirects are not followed; time and size are bounded.
+//! address that was checked is the one connected to, also through a proxy; redirects are not followed; time and size are bounded.
 
 use std::fmt;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
@@ -16,7 +16,10 @@ use platform::net::Stream;
 use platform::tls::ClientTls;
 use policy::network::Network;
 
-use crate::connection::{ClientError, Connection, RequestBody};
+use crate::connection::{Connection, RequestBody};
+use crate::dial::{self, Destination, root_cause};
+use crate::error::ClientError;
+use crate::proxy::{Proxy, ProxyRule};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_LEN_MAX: usize = 1 << 20;
@@ -88,8 +91,11 @@ impl Url {
     pub fn is_permitted(&self, address: IpAddr, allowed: &[String]) -> bool {
         let contains = |range: &str| Network::parse(range).is_some_and(|range| range.contains(address));
         let is_public = UNICAST.split(' ').any(contains) && !SPECIAL.split(' ').any(contains);
-        is_public && self.is_https
-            || allowed.iter().any(|entry| contains(entry) || entry.eq_ignore_ascii_case(&self.host))
+        is_public && self.is_https || allowed.iter().any(|entry| contains(entry)) || self.is_named_in(allowed)
+    }
+
+    fn is_named_in(&self, allowed: &[String]) -> bool {
+        allowed.iter().any(|entry| entry.eq_ignore_ascii_case(&self.host))
     }
 }
 
@@ -123,17 +129,23 @@ pub struct Egress {
     /// `None` if the operator has chosen the destinations.
     allowed: Option<Vec<String>>,
     tls: Option<ClientTls>,
+    proxy: Option<ProxyRule>,
 }
 
 impl Egress {
     /// `allowed` lists the private hosts that may be reached; `tls` has the certificate authorities.
     pub fn new(platform: &Platform, allowed: Vec<String>, tls: Option<ClientTls>) -> Egress {
-        Egress { platform: platform.clone(), allowed: Some(allowed), tls }
+        Egress { platform: platform.clone(), allowed: Some(allowed), tls, proxy: None }
     }
 
     /// For destinations that the operator has named. Only link-local addresses are refused, where clouds keep a machine's secrets.
     pub fn of_operator(platform: &Platform, tls: Option<ClientTls>) -> Egress {
-        Egress { platform: platform.clone(), allowed: None, tls }
+        Egress { platform: platform.clone(), allowed: None, tls, proxy: None }
+    }
+
+    #[must_use]
+    pub fn with_proxy(self, proxy: Option<ProxyRule>) -> Egress {
+        Egress { proxy, ..self }
     }
 
     pub fn platform(&self) -> &Platform {
@@ -144,16 +156,9 @@ impl Egress {
     #[boxed(?Send)]
     pub async fn open(&self, server: &HostPort) -> Result<Stream, EgressError> {
         assert!(self.allowed.is_none(), "users choose only URLs");
-        let mut failure = ClientError::LinkLocal;
-        for address in
-            self.resolve(&server.host, server.port).await?.iter().filter(|address| !is_link_local(address.ip()))
-        {
-            match self.platform.net().connect(&address.to_string()).await {
-                Ok(stream) => return Ok(stream),
-                Err(error) => failure = ClientError::Connect { addr: server.to_string(), why: root_cause(&error) },
-            }
-        }
-        Err(failure.into())
+        let proxy = self.proxy_for(&server.host);
+        let destination = Destination::of_operator(&self.platform, &server.to_string(), proxy.is_some()).await;
+        Ok(destination.map_err(about_host(&server.host))?.open(&self.platform, proxy).await?)
     }
 
     /// Begins TLS on a stream from [`Egress::open`].
@@ -172,9 +177,25 @@ impl Egress {
         body: Bytes,
     ) -> Result<(StatusCode, Vec<u8>), EgressError> {
         let exchange = async {
-            let headers = [&[("host".to_owned(), url.authority.clone())], headers].concat();
-            let mut connection = self.connect(url).await?;
-            let mut response = connection.send(method, &url.path_and_query, &headers, RequestBody::Whole(body)).await?;
+            let mut headers = [&[("host".to_owned(), url.authority.clone())], headers].concat();
+            let mut target = url.path_and_query.clone();
+            let tls = url.is_https.then(|| self.authorities()).transpose()?;
+            let proxy = self.proxy_for(&url.host);
+            let destination = self.destination(url, proxy.is_some()).await?;
+            let stream = match proxy.filter(|_| tls.is_none()) {
+                Some(proxy) => {
+                    let place = match &destination {
+                        Destination::Name(_) => url.authority.clone(),
+                        Destination::Addresses(addresses) => addresses[0].to_string(),
+                    };
+                    target = format!("http://{place}{target}");
+                    headers.extend(proxy.authorization());
+                    dial::open_proxy(&self.platform, proxy).await?
+                }
+                None => destination.open(&self.platform, proxy).await?,
+            };
+            let mut connection = Connection::over(&self.platform, stream, &url.authority, &url.host, tls).await?;
+            let mut response = connection.send(method, &target, &headers, RequestBody::Whole(body)).await?;
             let mut whole = Vec::new();
             while let Some(piece) = response.next().await? {
                 if whole.len() + piece.len() > RESPONSE_LEN_MAX {
@@ -191,38 +212,29 @@ impl Egress {
         self.tls.as_ref().ok_or_else(|| EgressError::Failed("this machine has no certificate authorities".to_owned()))
     }
 
-    async fn resolve(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>, EgressError> {
-        let addresses = self.platform.net().resolve(&format!("{host}:{port}")).await;
-        addresses.map_err(|error| EgressError::Failed(format!("cannot resolve {host}: {error}")))
+    fn proxy_for(&self, host: &str) -> Option<&Proxy> {
+        self.proxy.as_ref()?.proxy_for(host)
     }
 
-    async fn connect(&self, url: &Url) -> Result<Connection, EgressError> {
-        let tls = url.is_https.then(|| self.authorities()).transpose()?;
-        let is_permitted =
-            |ip| self.allowed.as_ref().map_or(!is_link_local(ip), |allowed| url.is_permitted(ip, allowed));
-        let mut failure = match self.allowed {
-            Some(_) => EgressError::Forbidden(url.authority.clone()),
-            None => ClientError::LinkLocal.into(),
-        };
-        for address in self.resolve(&url.host, url.port).await?.iter().filter(|address| is_permitted(address.ip())) {
-            match Connection::open_as(&self.platform, &address.to_string(), &url.host, tls).await {
-                Ok(connection) => return Ok(connection),
-                Err(error) => failure = error.into(),
+    /// A proxy gets a user's host only if the operator has allowed that name. Otherwise it gets the addresses that were checked here.
+    async fn destination(&self, url: &Url, has_proxy: bool) -> Result<Destination, EgressError> {
+        let addr = format!("{}:{}", url.host, url.port);
+        let destination = match &self.allowed {
+            None => Destination::of_operator(&self.platform, &addr, has_proxy).await.map(Some),
+            Some(allowed) if url.is_named_in(allowed) => Ok(Some(Destination::Name(addr))),
+            Some(allowed) => {
+                Destination::checked(&self.platform, &addr, &|address| url.is_permitted(address, allowed)).await
             }
-        }
-        Err(failure)
+        };
+        destination.map_err(about_host(&url.host))?.ok_or_else(|| EgressError::Forbidden(url.authority.clone()))
     }
 }
 
-pub(crate) fn is_link_local(address: IpAddr) -> bool {
-    match address.to_canonical() {
-        IpAddr::V4(address) => address.is_link_local(),
-        IpAddr::V6(address) => address.is_unicast_link_local(),
+fn about_host(host: &str) -> impl FnOnce(ClientError) -> EgressError {
+    move |error| match error {
+        ClientError::Resolve(error) => EgressError::Failed(format!("cannot resolve {host}: {error}")),
+        error => error.into(),
     }
-}
-
-fn root_cause(error: &dyn std::error::Error) -> String {
-    error.source().map_or_else(|| error.to_string(), root_cause)
 }
 
 impl From<ClientError> for EgressError {

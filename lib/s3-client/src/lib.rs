@@ -6,7 +6,9 @@
 pub mod client;
 pub mod connection;
 pub mod dates;
+mod dial;
 pub mod egress;
+pub mod error;
 pub mod metadata;
 pub mod proxy;
 pub mod retry;

@@ -3,7 +3,11 @@
 use crypto::hash::base64_encode;
 use crypto::secret::Secret;
 use platform::net::Stream;
+use policy::network::Network;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+/// Proxies and firewalls refuse requests that name no program.
+pub(crate) const USER_AGENT: &str = concat!("Bixi/", env!("CARGO_PKG_VERSION"));
 
 /// The longest answer to a request for a tunnel.
 const HEAD_LEN_MAX: usize = 16 << 10;
@@ -14,6 +18,29 @@ pub struct Proxy {
     pub addr: String,
     /// `USER:PASSWORD`.
     pub login: Option<Secret<String>>,
+}
+
+/// A proxy for all hosts but some.
+#[derive(Clone)]
+pub struct ProxyRule {
+    pub proxy: Proxy,
+    /// Domains, addresses and ranges that are reached directly.
+    pub exempt: Vec<String>,
+}
+
+impl ProxyRule {
+    /// A domain includes the names below it. A range matches only a host that is written as an address.
+    pub(crate) fn proxy_for(&self, host: &str) -> Option<&Proxy> {
+        let address = host.trim_matches(['[', ']']).parse().ok();
+        let dotted = |name: &str| format!(".{}", name.trim_matches('.').to_ascii_lowercase());
+        let matches = |entry: &String| match address {
+            Some(address) => {
+                Network::parse(entry.trim_matches(['[', ']'])).is_some_and(|range| range.contains(address))
+            }
+            None => dotted(host).ends_with(&dotted(entry)),
+        };
+        (!self.exempt.iter().any(matches)).then_some(&self.proxy)
+    }
 }
 
 impl Proxy {
@@ -37,8 +64,9 @@ impl Proxy {
 
     /// Asks for a tunnel to `addr` on a new connection to the proxy. The error says why there is none.
     pub(crate) async fn open_tunnel(&self, stream: &mut Stream, addr: &str) -> Result<(), String> {
-        let login = self.authorization().map(|(name, value)| format!("{name}: {value}\r\n")).unwrap_or_default();
-        let request = format!("CONNECT {addr} HTTP/1.1\r\nhost: {addr}\r\n{login}\r\n");
+        let login = self.authorization().map(|(_, value)| format!("Proxy-Authorization: {value}\r\n"));
+        let login = login.unwrap_or_default();
+        let request = format!("CONNECT {addr} HTTP/1.1\r\nHost: {addr}\r\nUser-Agent: {USER_AGENT}\r\n{login}\r\n");
         let lost = |error: std::io::Error| format!("the proxy has closed the connection: {error}");
         stream.write_all(request.as_bytes()).await.map_err(lost)?;
         // Read byte by byte, because all that follows the head belongs to the tunnel.
@@ -57,7 +85,19 @@ impl Proxy {
 
 #[cfg(test)]
 mod tests {
-    use super::Proxy;
+    use super::{Proxy, ProxyRule};
+
+    #[test]
+    fn a_domain_with_its_names_and_a_range_are_exempt() {
+        let exempt = [".Corp.example", "ldap", "10.0.0.0/8", "::1", ""].map(str::to_owned).into();
+        let rule = ProxyRule { proxy: Proxy::parse("http://proxy").unwrap(), exempt };
+        for host in ["corp.example", "a.CORP.example.", "ldap", "10.1.2.3", "[::1]"] {
+            assert!(rule.proxy_for(host).is_none(), "{host}");
+        }
+        for host in ["acorp.example", "corp.example.net", "11.0.0.1", "10.example"] {
+            assert!(rule.proxy_for(host).is_some(), "{host}");
+        }
+    }
 
     #[test]
     fn a_proxy_has_a_host_a_port_and_perhaps_a_login() {

@@ -116,7 +116,10 @@ impl Worker for Delivery {
                 if before.is_none() {
                     tracing::warn!(name = self.ask.target, why, "events wait for their target");
                 }
-                let pause = before.map_or(POLL, |before| (before.pause * 2).min(BACKOFF_MAX));
+                // A short pause keeps the lease.
+                let pause = before
+                    .filter(|_| !self.sink.is_blocked())
+                    .map_or(POLL, |before| (before.pause * 2).min(BACKOFF_MAX));
                 let problem = Problem::new("events were not delivered", &why, pause).without_backoff();
                 self.failure = Some(FailedRound { why, pause });
                 Err(problem)
@@ -146,6 +149,7 @@ impl Delivery {
 
     /// Returns how many events were delivered.
     async fn round(&mut self) -> Result<usize, String> {
+        self.sink.keep_alive().await;
         let view = self
             .gateway
             .objects

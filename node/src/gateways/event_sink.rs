@@ -87,19 +87,19 @@ pub fn login_of(target: &NotifyTarget) -> BrokerLogin {
 
 impl EventSink {
     pub fn new(Gateway { platform, config, .. }: &Gateway, settings: SinkSettings) -> EventSink {
-        let tls = settings.tls.or_else(|| config.outbound_tls.clone());
+        let tls = settings.tls;
         match settings.place {
             SinkPlace::Webhook { url, token, needs_allowance } => {
                 let mut headers = vec![("content-type".into(), "application/json".into())];
                 headers.extend(token.map(|token| ("authorization".into(), format!("Bearer {}", token.trim()))));
                 let egress = match needs_allowance {
-                    true => Egress::new(platform, config.outbound_allow.clone(), tls),
-                    false => Egress::of_operator(platform, tls),
+                    true => config.egress_trusting(platform, tls),
+                    false => config.operator_egress(platform, tls),
                 };
                 EventSink::Webhook { egress, url, headers }
             }
             SinkPlace::Broker(broker) => {
-                EventSink::Broker(Box::new(Publisher::new(Egress::of_operator(platform, tls), broker)))
+                EventSink::Broker(Box::new(Publisher::new(config.operator_egress(platform, tls), broker)))
             }
             SinkPlace::File(path) => EventSink::File(platform.clone(), path),
         }
@@ -110,6 +110,18 @@ impl EventSink {
     pub async fn probe(&mut self) -> Result<(), String> {
         let EventSink::Broker(publisher) = self else { return Ok(()) };
         publisher.probe().await.map_err(|error| error.to_string())
+    }
+
+    /// Whether a broker has the last messages, and holds its answer back. Another node would send them again.
+    pub(super) fn is_blocked(&self) -> bool {
+        matches!(self, EventSink::Broker(publisher) if publisher.is_blocked())
+    }
+
+    /// Must be called every few seconds.
+    pub(super) async fn keep_alive(&mut self) {
+        if let EventSink::Broker(publisher) = self {
+            publisher.keep_alive().await;
+        }
     }
 
     /// Delivers at least the first message, and returns how many.

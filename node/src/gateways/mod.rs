@@ -211,8 +211,13 @@ pub async fn spawn_s3(
 ) -> Result<Rc<Gateway>, NodeError> {
     config.memory_budget_bytes = config.memory_budget_bytes.or(Some(memory::shares().bodies));
     if let Some(endpoint) = &config.otlp_endpoint {
-        config.traces =
-            telemetry::trace::export::start(platform, endpoint, config.trace_one_in, config.outbound_tls.clone());
+        config.traces = telemetry::trace::export::start(
+            platform,
+            endpoint,
+            config.trace_one_in,
+            config.outbound_tls.clone(),
+            config.proxy_rule(),
+        );
     }
     let gateway = Rc::new(Gateway::new(platform, objects.clone(), config, stop.clone()));
     s3_gateway::server::log_writer::spawn(&gateway);

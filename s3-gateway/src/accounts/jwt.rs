@@ -1,5 +1,6 @@
 //! A JSON Web Token of an OpenID Connect provider.
 
+use crypto::jws::ALGORITHMS;
 use serde_json::Value;
 
 use super::issuers::{Issuers, base64url};
@@ -36,13 +37,7 @@ impl<'a> Jwt<'a> {
         if self.claimed_issuer() != issuer {
             return Err(refused("The token is of another issuer"));
         }
-        let key = issuers.key(issuer, self.header["kid"].as_str()).await;
-        let key =
-            key.map_err(|why| S3Error::new(Code::IDPCommunicationError, format!("No keys from the provider: {why}")))?;
-        let algorithm = self.header["alg"].as_str().unwrap_or("");
-        if !key.is_some_and(|key| key.verifies(algorithm, self.signed.as_bytes(), &self.signature)) {
-            return Err(refused("The token's signature is invalid"));
-        }
+        self.require_signature(issuers, issuer).await?;
         let now_s = now_ms as f64 / 1_000.0;
         match (self.claims["nbf"].as_f64(), self.claims["exp"].as_f64()) {
             (_, None) => Err(refused("The token has no expiry")),
@@ -50,6 +45,36 @@ impl<'a> Jwt<'a> {
             (Some(start_s), _) if start_s > now_s + SKEW_MAX_S => Err(refused("The token is not valid yet")),
             _ => Ok(self.claims),
         }
+    }
+
+    /// The same for a signed answer of the userinfo endpoint, which need not name an issuer or an expiry.
+    pub async fn verify_userinfo(self, issuers: &Issuers, issuer: &str) -> S3Result<Value> {
+        if self.claims.get("iss").is_some_and(|claimed| claimed != issuer) {
+            return Err(refused("The token is of another issuer"));
+        }
+        self.require_signature(issuers, issuer).await.map(|()| self.claims)
+    }
+
+    /// Says so if the token has an algorithm that cannot be verified.
+    pub fn unknown_algorithm(&self) -> Option<String> {
+        let algorithm = self.header["alg"].as_str().unwrap_or("");
+        let shown = String::from_iter(algorithm.chars().filter(char::is_ascii_graphic).take(20));
+        (!ALGORITHMS.contains(&algorithm))
+            .then(|| format!("signed with {shown}, but Bixi verifies only {}", ALGORITHMS.join(", ")))
+    }
+
+    async fn require_signature(&self, issuers: &Issuers, issuer: &str) -> S3Result<()> {
+        if let Some(why) = self.unknown_algorithm() {
+            return Err(S3Error::new(Code::InvalidIdentityToken, format!("The token is {why}")));
+        }
+        let key = issuers.key(issuer, self.header["kid"].as_str()).await;
+        let key =
+            key.map_err(|why| S3Error::new(Code::IDPCommunicationError, format!("No keys from the provider: {why}")))?;
+        let algorithm = self.header["alg"].as_str().unwrap_or("");
+        if !key.is_some_and(|key| key.verifies(algorithm, self.signed.as_bytes(), &self.signature)) {
+            return Err(refused("The token's signature is invalid"));
+        }
+        Ok(())
     }
 }
 

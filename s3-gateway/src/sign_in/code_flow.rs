@@ -9,18 +9,15 @@ use async_recursion::async_recursion as boxed;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use crypto::hash::{base64_decode, base64_encode, constant_time_eq, hex_encode, sha256};
-use http::StatusCode;
 use proto::account::ConsoleSession;
-use s3_client::egress::Url;
-use s3_client::uri;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use platform::fair_budget::Holder;
 
-use super::person::{Person, ask_provider, configured, provider_failed};
+use super::oidc_provider::{Grant, OidcProvider, form};
+use super::person::{Person, configured, provider_failed};
 use crate::accounts::issuers::Issuers;
-use crate::accounts::jwt::{Jwt, refused, strings};
+use crate::accounts::jwt::{refused, strings};
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Gateway;
 use crate::sign_in_config::OidcConfig;
@@ -38,14 +35,6 @@ struct CodeFlow {
     redirect_uri: String,
     expires_ms: u64,
     number: u64,
-}
-
-/// The provider, with what its discovery document says.
-struct OidcProvider<'a> {
-    gateway: &'a Gateway,
-    client: Holder,
-    config: &'a OidcConfig,
-    document: Value,
 }
 
 #[boxed(?Send)]
@@ -85,18 +74,22 @@ pub async fn finish(gateway: &Gateway, client: Holder, request: &FinishOidc) -> 
     })?;
     let provider =
         OidcProvider::discover(gateway, client, config, &gateway.sign_in_issuers).await.map_err(provider_failed)?;
-    let tokens = provider.redeem(&flow, &request.code).await.map_err(provider_failed)?;
-    let id_token =
-        tokens["id_token"].as_str().ok_or_else(|| refused("The provider has refused the code. Start again."))?;
+    let tokens = provider.redeem(flow.grant(&request.code)).await.map_err(provider_failed)?;
+    let Some(id_token) = tokens["id_token"].as_str() else {
+        let why = format!("The provider has refused the code ({}). Start again.", provider.reason(&tokens));
+        return Err(S3Error::new(Code::InvalidIdentityToken, why));
+    };
     let now_ms = gateway.platform.clock().unix_ms();
-    let claims = Jwt::parse(id_token)?.verify(&gateway.sign_in_issuers, &config.issuer, now_ms).await?;
+    let claims = provider.parse_token(id_token)?.verify(&gateway.sign_in_issuers, &config.issuer, now_ms).await?;
     let is_ours = |client: &str| client == config.client_id;
     if !strings(&claims["aud"]).any(is_ours) || !strings(&claims["azp"]).all(is_ours) || claims["nonce"] != flow.nonce {
         return Err(refused("The token was issued for another client or another sign-in"));
     }
     // A provider takes each code once. This holds also for one that does not.
     gateway.objects.accounts().revoke_session(flow.id()).await?;
-    provider.person(&claims, tokens["access_token"].as_str()).await
+    let person = provider.person(&claims, tokens["access_token"].as_str()).await?;
+    gateway.sign_in_problem.take();
+    Ok(person)
 }
 
 /// Tries all that needs no person, and says what fails first.
@@ -105,9 +98,11 @@ pub async fn check(gateway: &Gateway, config: &OidcConfig) -> Result<(), String>
     let uncached = Issuers::new(gateway.config.sign_in_egress(&gateway.platform), gateway.platform.clock());
     let provider = OidcProvider::discover(gateway, Holder::Operator, config, &uncached).await?;
     provider.endpoint("authorization_endpoint")?;
+    provider.require_known_algorithm()?;
     // A provider checks the client before the code, so a made-up code tests the client's secret.
     let flow = CodeFlow::draw(gateway, config.console_urls.first().map_or("http://127.0.0.1/", String::as_str));
-    provider.redeem(&flow, &flow.state).await.map(drop)
+    provider.redeem(flow.grant(&flow.state)).await?;
+    gateway.sign_in_problem.borrow().clone().map_or(Ok(()), Err)
 }
 
 impl CodeFlow {
@@ -137,105 +132,13 @@ impl CodeFlow {
         Ok(is_valid.then_some(flow))
     }
 
+    fn grant<'a>(&'a self, code: &'a str) -> Grant<'a> {
+        Grant { code, redirect_uri: &self.redirect_uri, verifier: &self.verifier }
+    }
+
     /// A finished flow is remembered as a console session that has signed out is.
     fn id(&self) -> ConsoleSession {
         ConsoleSession { expires_ms: self.expires_ms, nonce: self.number }
-    }
-}
-
-impl<'a> OidcProvider<'a> {
-    async fn discover(
-        gateway: &'a Gateway,
-        client: Holder,
-        config: &'a OidcConfig,
-        issuers: &Issuers,
-    ) -> Result<OidcProvider<'a>, String> {
-        let document = issuers.document(&config.issuer).await.map_err(|why| format!("issuer: {why}"))?;
-        if document["issuer"] != config.issuer {
-            return Err(format!("issuer: the provider calls itself {}", document["issuer"]));
-        }
-        let provider = OidcProvider { gateway, client, config, document };
-        provider.endpoint("jwks_uri")?;
-        Ok(provider)
-    }
-
-    fn endpoint(&self, name: &str) -> Result<&str, String> {
-        let url = self.document[name].as_str().filter(|url| Url::parse(url).is_ok_and(|url| url.is_confidential()));
-        url.ok_or_else(|| format!("issuer: the provider names no {name} with https"))
-    }
-
-    /// Returns the provider's answer, which has no tokens if it refuses the code.
-    async fn redeem(&self, flow: &CodeFlow, code: &str) -> Result<Value, String> {
-        let client_id = self.config.client_id.as_str();
-        let mut fields = vec![
-            ("grant_type", "authorization_code"),
-            ("code", code),
-            ("redirect_uri", &flow.redirect_uri),
-            ("code_verifier", &flow.verifier),
-        ];
-        let mut headers = vec![("content-type".to_owned(), "application/x-www-form-urlencoded".to_owned())];
-        let methods = &self.document["token_endpoint_auth_methods_supported"];
-        match &self.config.client_secret {
-            Some(secret) if methods.is_null() || strings(methods).any(|method| method == "client_secret_basic") => {
-                let pair = format!("{}:{}", uri::encode(client_id), uri::encode(secret));
-                headers.push(("authorization".to_owned(), format!("Basic {}", base64_encode(pair.as_bytes()))));
-            }
-            Some(secret) => fields.extend([("client_id", client_id), ("client_secret", secret)]),
-            None => fields.push(("client_id", client_id)),
-        }
-        let (status, answer) = self.fetch("POST", "token_endpoint", &headers, form(&fields)).await?;
-        match (status.as_u16(), answer["error"].as_str()) {
-            (401, _) | (_, Some("invalid_client" | "unauthorized_client")) => {
-                Err("client_id and client_secret: the provider refuses them".into())
-            }
-            (200 | 400 | 403, _) if answer.is_object() => Ok(answer),
-            _ => Err(format!("the provider's token_endpoint: it answered {status} without tokens")),
-        }
-    }
-
-    /// Some providers tell names and groups only at their userinfo endpoint.
-    async fn person(&self, claims: &Value, access_token: Option<&str>) -> S3Result<Person> {
-        let OidcConfig { name_claim, groups_claim, .. } = self.config;
-        let subject = claims["sub"].as_str().ok_or_else(|| refused("The token has no subject"))?;
-        let is_complete = [name_claim, groups_claim].iter().all(|name| claim(claims, name).is_some());
-        let mut more = Value::Null;
-        if let Some(token) = access_token.filter(|_| !is_complete && self.document["userinfo_endpoint"].is_string()) {
-            let bearer = [("authorization".to_owned(), format!("Bearer {token}"))];
-            more =
-                match self.fetch("GET", "userinfo_endpoint", &bearer, String::new()).await.map_err(provider_failed)? {
-                    (StatusCode::OK, answer) if answer.is_object() => answer,
-                    (status, _) => {
-                        return Err(provider_failed(format!("its userinfo_endpoint answered {status} without claims")));
-                    }
-                };
-        }
-        let stated = |name| claim(claims, name).or(claim(&more, name).filter(|_| more["sub"] == subject));
-        let listed = stated(groups_claim).into_iter().flat_map(strings);
-        let groups = match groups_claim.as_str() {
-            // MinIO's claim has several names in one string. In any other claim a comma is a part of a name.
-            "policy" => listed.flat_map(|names| names.split(',')).map(|name| name.trim().to_owned()).collect(),
-            _ => listed.map(str::to_owned).collect(),
-        };
-        let name = stated(name_claim).and_then(Value::as_str).unwrap_or(subject).to_owned();
-        let subject = format!("{}\n{subject}", self.config.issuer);
-        Ok(Person { provider: SignInProvider::Oidc, name, subject, own_entry: None, groups })
-    }
-
-    async fn fetch(
-        &self,
-        method: &str,
-        endpoint: &str,
-        headers: &[(String, String)],
-        body: String,
-    ) -> Result<(StatusCode, Value), String> {
-        let url = Url::parse(self.endpoint(endpoint)?).map_err(|error| error.to_string())?;
-        let egress = self.gateway.config.sign_in_egress(&self.gateway.platform);
-        let asking = async {
-            let (status, body) =
-                egress.fetch(method, &url, headers, body.into()).await.map_err(|error| error.to_string())?;
-            Ok((status, serde_json::from_slice(&body).unwrap_or_default()))
-        };
-        ask_provider(self.gateway, self.client, asking).await.map_err(|why| format!("the provider's {endpoint}: {why}"))
     }
 }
 
@@ -245,13 +148,4 @@ fn may_return_to(config: &OidcConfig, redirect_uri: &str) -> bool {
     let is_port = |text: &str| text.parse::<u16>().is_ok_and(|port| port.to_string() == text);
     origin.strip_prefix("http://127.0.0.1:").is_some_and(is_port)
         || config.console_urls.iter().any(|url| url.trim_end_matches('/').eq_ignore_ascii_case(origin))
-}
-
-/// The name of a claim may itself have dots, as a URL has.
-fn claim<'a>(claims: &'a Value, name: &str) -> Option<&'a Value> {
-    claims.get(name).or_else(|| name.split('.').try_fold(claims, Value::get))
-}
-
-fn form(fields: &[(&str, &str)]) -> String {
-    Vec::from_iter(fields.iter().map(|(name, value)| format!("{name}={}", uri::encode(value)))).join("&")
 }

@@ -1,14 +1,16 @@
 //! Signing in by LDAP: find the user's entry and groups, and then bind as that entry with the password.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use admin_api::sign_in::SignInProvider;
 use async_recursion::async_recursion as boxed;
+use futures_util::future::{join, join_all};
 use ldap::connection::{DirectoryUrl, LdapConnection, LdapError, NO_ATTRIBUTE};
 use ldap::filter::{Placeholders, SearchFilter};
-use ldap::names::normalise;
-
+use ldap::names::{is_within, normalise};
 use platform::fair_budget::Holder;
+use platform::stagger::first_success;
 
 use super::person::{NAME_LEN_MAX, Person, ask_provider, configured, provider_failed};
 use crate::errors::{Code, S3Error, S3Result};
@@ -16,6 +18,10 @@ use crate::gateway::Gateway;
 use crate::sign_in_config::LdapConfig;
 
 const PASSWORD_LEN_MAX: usize = 4096;
+/// How long a server may take to admit Bixi before the next one is tried too.
+const NEXT_SERVER_AFTER: Duration = Duration::from_secs(1);
+/// The rule with which Active Directory follows nested groups.
+const IN_CHAIN: &str = "1.2.840.113556.1.4.1941";
 
 /// A connection that may search. Its errors begin with the key of the configuration that they are about.
 struct DirectorySearch<'a> {
@@ -46,7 +52,10 @@ pub async fn authenticate(gateway: &Gateway, client: Holder, user: &str, passwor
         match search.connection.bind(&dn, password).await {
             Ok(()) => Ok(Some(person)),
             // Directories have several codes for an account that is locked or has no password.
-            Err(LdapError::WrongPassword | LdapError::Refused { .. }) => Ok(None),
+            Err(error @ (LdapError::WrongPassword { .. } | LdapError::Refused { .. })) => {
+                tracing::warn!(entry = dn, %error, "the directory has refused a person");
+                Ok(None)
+            }
             Err(error) => Err(format!("url: {error}")),
         }
     };
@@ -68,11 +77,41 @@ pub async fn check(gateway: &Gateway, config: &LdapConfig, user: Option<&str>) -
     ask_provider(gateway, Holder::Operator, asking).await
 }
 
+/// What is wrong with the servers that a sign-in would pass over, and with the `mapped` entries. Call it when [`check`] has passed.
+#[boxed(?Send)]
+pub async fn further_problems(gateway: &Gateway, config: &LdapConfig, mapped: &[String]) -> Vec<String> {
+    let urls = DirectoryUrl::parse_all(&config.url).filter(|urls| urls.len() > 1).unwrap_or_default();
+    let of_servers = join_all(urls.iter().map(async |url| {
+        let opened = ask_provider(gateway, Holder::Operator, DirectorySearch::open_at(gateway, config, url)).await;
+        opened.err().map(|why| format!("the server {} does not work: {why}", url.server()))
+    }));
+    let of_entries = ask_provider(gateway, Holder::Operator, async {
+        let mut search = DirectorySearch::open(gateway, config).await?;
+        let mut problems = Vec::new();
+        for dn in mapped {
+            problems.extend(search.problem_of_mapped(dn).await?);
+        }
+        Ok(problems)
+    });
+    let (of_servers, of_entries) = join(of_servers, of_entries).await;
+    of_servers.into_iter().flatten().chain(of_entries.unwrap_or_else(|why| vec![why])).collect()
+}
+
 impl<'a> DirectorySearch<'a> {
     async fn open(gateway: &Gateway, config: &'a LdapConfig) -> Result<DirectorySearch<'a>, String> {
-        let url = DirectoryUrl::parse(&config.url).ok_or("url: it is not valid")?;
+        let urls = DirectoryUrl::parse_all(&config.url).unwrap_or_default();
+        let attempts = urls.iter().map(|url| DirectorySearch::open_at(gateway, config, url));
+        let opened = first_success(attempts, || gateway.platform.clock().sleep(NEXT_SERVER_AFTER)).await;
+        opened.ok_or("url: it is not valid")?
+    }
+
+    async fn open_at(
+        gateway: &Gateway,
+        config: &'a LdapConfig,
+        url: &DirectoryUrl,
+    ) -> Result<DirectorySearch<'a>, String> {
         let egress = gateway.config.sign_in_egress(&gateway.platform);
-        let mut connection = LdapConnection::open(&egress, &url).await.map_err(about("url"))?;
+        let mut connection = LdapConnection::open(&egress, url).await.map_err(about("url"))?;
         if let Some(dn) = &config.bind_dn {
             connection
                 .bind(dn, config.bind_password.as_deref().unwrap_or(""))
@@ -115,9 +154,50 @@ impl<'a> DirectorySearch<'a> {
 
     async fn groups(&mut self, member: Placeholders<'_>) -> Result<BTreeSet<String>, String> {
         let Some(base) = &self.config.group_base else { return Ok(BTreeSet::new()) };
+        let mut groups = self.search_groups(base, member).await?;
+        if let Some(primary) = self.primary_group(member.dn).await.map_err(about("user_base"))? {
+            if self.config.group_filter.contains(IN_CHAIN) {
+                groups.extend(self.search_groups(base, Placeholders { dn: &primary, ..member }).await?);
+            }
+            groups.extend(normalise(&primary).filter(|_| is_within(&primary, base)));
+        }
+        Ok(groups)
+    }
+
+    async fn search_groups(&mut self, base: &str, member: Placeholders<'_>) -> Result<BTreeSet<String>, String> {
         let filter = SearchFilter::new(&self.config.group_filter, member).ok_or("group_filter: it is not valid")?;
         let entries = self.connection.search(base, filter, NO_ATTRIBUTE).await.map_err(about("group_base"))?;
         Ok(entries.iter().filter_map(|entry| normalise(&entry.dn)).collect())
+    }
+
+    /// In Active Directory a user's primary group, usually "Domain Users", does not list the user as a member. Its security id is that
+    /// of the user, with the user's `primaryGroupID` as its last number.
+    async fn primary_group(&mut self, dn: &str) -> Result<Option<String>, LdapError> {
+        let number = self.connection.attribute(dn, "primaryGroupID").await?;
+        let Some(number) = number.and_then(|text| str::from_utf8(&text).ok()?.parse::<u32>().ok()) else {
+            return Ok(None);
+        };
+        let mut id = self.connection.attribute(dn, "objectSid").await?.unwrap_or_default();
+        let Some(last) = id.last_chunk_mut() else { return Ok(None) };
+        *last = number.to_le_bytes();
+        match self.connection.find_entry(&format!("<SID={}>", crypto::hash::hex_encode(&id))).await {
+            // Only Active Directory takes an id for a name.
+            Err(LdapError::Refused { .. }) => Ok(None),
+            found => found,
+        }
+    }
+
+    /// Why a mapping of this entry can give nobody its role, if that is so.
+    async fn problem_of_mapped(&mut self, dn: &str) -> Result<Option<String>, String> {
+        let LdapConfig { user_base, group_base, .. } = self.config;
+        if !group_base.iter().chain([user_base]).any(|base| is_within(dn, base)) {
+            return Ok(Some(format!("group_base: the mapped group {dn} lies outside of it")));
+        }
+        let found = match self.connection.find_entry(dn).await {
+            Err(LdapError::Refused { .. }) => None,
+            found => found.map_err(about("url"))?,
+        };
+        Ok(found.is_none().then(|| format!("the mapped group {dn} does not exist, or bind_dn may not read it")))
     }
 }
 

@@ -14,4 +14,5 @@ pub mod groups;
 pub mod names;
 pub mod roles;
 
+mod oidc_provider;
 pub mod person;

@@ -71,6 +71,13 @@ impl Handle<CheckSignIn> for AdminCall {
                 false => format!("no group of {} has a role; give one with `bixi sign-in map ldap`", person.name),
             }));
         }
+        if let Some((ldap, Ok(_))) = config.ldap.as_ref().zip(of_ldap.as_ref()) {
+            let mappings = groups::all(gateway).await?.into_iter();
+            let mapped = mappings.filter(|mapping| mapping.provider == SignInProvider::Ldap);
+            let mapped = Vec::from_iter(mapped.map(|mapping| mapping.group));
+            let problems = directory::further_problems(gateway, ldap, &mapped).await;
+            check.problems.extend(problems.iter().map(|why| format!("[sign_in.ldap] {why}")));
+        }
         for (provider, result) in
             [(SignInProvider::Oidc, of_oidc), (SignInProvider::Ldap, of_ldap.map(|found| found.map(drop)))]
         {

@@ -1,14 +1,16 @@
 //! A Kafka producer. A message's key chooses its partition, and all replicas that are in sync must have it.
 //!
-//! It learns the partitions' leaders once. When they change, a request fails, and the caller opens a new producer.
+//! It asks for the partitions again after some seconds. When a leader changes sooner, a request fails, and the caller opens a new producer.
 
 pub mod messages;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use crypto::hash::hex_encode;
 use crypto::scram::{Scram, ScramHash};
+use platform::clock::Instant;
 use s3_client::egress::{Egress, HostPort};
 use tokio::io::BufReader;
 
@@ -16,11 +18,14 @@ use self::messages::{ByPartition, KafkaRequest};
 use crate::settings::{BrokerSettings, KafkaRoute};
 use crate::wire::{self, BrokerError, BrokerMessage, BrokerResult, BrokerStream, refused};
 
+const PARTITIONS_KEPT: Duration = Duration::from_secs(10);
+
 pub(crate) struct KafkaProducer {
     egress: Egress,
     settings: BrokerSettings,
     route: KafkaRoute,
     leaders: BTreeMap<i32, Option<HostPort>>,
+    leaders_learnt: Instant,
     connections: BTreeMap<HostPort, KafkaConnection>,
 }
 
@@ -40,14 +45,24 @@ impl KafkaProducer {
             settings: settings.clone(),
             route: route.clone(),
             leaders: BTreeMap::new(),
+            leaders_learnt: egress.platform().clock().now(),
             connections: BTreeMap::new(),
         };
-        producer.leaders =
-            messages::read_metadata(producer.call(&settings.servers[0], KafkaRequest::metadata(&route.topic)).await?)?;
+        producer.learn_leaders().await?;
         Ok(producer)
     }
 
+    async fn learn_leaders(&mut self) -> BrokerResult {
+        let server = self.settings.servers[0].clone();
+        self.leaders = messages::read_metadata(self.call(&server, KafkaRequest::metadata(&self.route.topic)).await?)?;
+        self.leaders_learnt = self.egress.platform().clock().now();
+        Ok(())
+    }
+
     pub(crate) async fn publish(&mut self, batch: &[BrokerMessage]) -> BrokerResult {
+        if self.egress.platform().clock().now() > self.leaders_learnt + PARTITIONS_KEPT {
+            self.learn_leaders().await?;
+        }
         let mut by_leader: BTreeMap<HostPort, ByPartition<'_>> = BTreeMap::new();
         for message in batch {
             let partition = messages::partition_of(message.key.as_bytes(), self.leaders.len());

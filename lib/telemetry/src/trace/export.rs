@@ -12,6 +12,7 @@ use platform::fair_budget::{FairBudget, Portion};
 use platform::tls::ClientTls;
 use platform::worker::{Next, Problem, StepResult, Worker};
 use s3_client::egress::{Egress, EgressError, Url};
+use s3_client::proxy::ProxyRule;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
@@ -35,10 +36,16 @@ pub fn traces_url(endpoint: &str) -> Result<Url, EgressError> {
 }
 
 /// Starts the exporter for one request in `one_in`. The caller has checked `endpoint` with [`traces_url`].
-pub fn start(platform: &Platform, endpoint: &str, one_in: NonZeroU64, tls: Option<ClientTls>) -> Option<TraceSink> {
+pub fn start(
+    platform: &Platform,
+    endpoint: &str,
+    one_in: NonZeroU64,
+    tls: Option<ClientTls>,
+    proxy: Option<ProxyRule>,
+) -> Option<TraceSink> {
     let url = traces_url(endpoint).ok()?;
     // The operator chose this host. Allowing it here does not open it to URLs that users choose.
-    let egress = Egress::new(platform, vec![url.host().to_owned()], tls);
+    let egress = Egress::new(platform, vec![url.host().to_owned()], tls).with_proxy(proxy);
     let (queue, spans) = mpsc::unbounded_channel();
     let sink = TraceSink { queue, places: FairBudget::new(QUEUE_MAX), one_in, dropped: Default::default() };
     platform.spawn_worker(Exporter {

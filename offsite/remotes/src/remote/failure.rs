@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use s3_client::connection::ClientError;
+use s3_client::error::ClientError;
 use s3_client::retry;
 
 use crate::error::RemoteError;
