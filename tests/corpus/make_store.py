@@ -750,6 +750,28 @@ def check_nfs4(running):
     assert nfs4_file(running, "holder").lock().read() == b"locked"
 
 
+# Since this level the opens of NFS clients are stored.
+NFS_OPENS = 41
+
+
+def fill_nfs_opens(running):
+    session = nfs4.Session(running, "keeper", uid=1000)
+    root = session.mount(CLAIMED)
+    deleted = session.open(root, "deleted")
+    deleted.write(b"still open")
+    session.on(root, "REMOVE", "deleted")
+    # An open that denies something is stored at once, and all earlier ones with it.
+    session.open(root, "handle", denied=2).write(deleted.handle)
+
+
+def check_nfs_opens(running):
+    """It must run within a lease of the server's start."""
+    session = nfs4.Session(running, "reader", uid=1000)
+    root = session.mount(CLAIMED)
+    assert nfs.status(session.open, root, "handle") == "SHARE_DENIED"
+    assert nfs4.File(session, session.open(root, "handle", access=1).read(), nfs4.ANONYMOUS).read() == b"still open"
+
+
 # Since this level objects are renamed and appended to, buckets are websites, and the operator stores targets and groups.
 OBJECT_EDITS = 34
 # A bucket, a key and its encryption.
@@ -831,6 +853,8 @@ def check_all(server, level: int) -> None:
     """Reads back what a store of this level was made with."""
     if level >= NFS4:
         check_nfs4(server)
+    if level >= NFS_OPENS:
+        check_nfs_opens(server)
     check(server.client())
     if level >= LATER:
         check_later(server)
@@ -928,6 +952,8 @@ if __name__ == "__main__":
             fill_cold_files(running, root)
         if running.status()["upgrade"]["level"] >= NFS4:
             fill_nfs4(running)
+        if running.status()["upgrade"]["level"] >= NFS_OPENS:
+            fill_nfs_opens(running)
         # Killed, not stopped: the store must be opened by recovery.
         running.kill()
         subprocess.run(["tar", "-C", root, "-czSf", pathlib.Path(sys.argv[1]).absolute(), "d1", "d2", "d3"], check=True)

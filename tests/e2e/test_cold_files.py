@@ -3,6 +3,7 @@
 import concurrent.futures
 import errno
 import hashlib
+import io
 import json
 import os
 import subprocess
@@ -116,6 +117,71 @@ def test_a_write_needs_no_remote_and_the_remote_copy_goes_with_the_last_referenc
     home.assert_sound()
     home.s3.delete_object(Bucket="clone", Key="file")
     wait_for("it is deleted there", lambda: not cloud.store.sizes("blobs/"), pause=0.3)
+
+
+@pytest.mark.long
+def test_a_log_of_many_appends_becomes_one_object_also_under_snapshots(home, tree, cloud):
+    top, log = tree.mount().path, BODY[: 45 * 4096]
+    with open(top / "log", "ab", buffering=0) as file:
+        for number in range(45):
+            file.write(log[number * 4096 :][:4096])
+            os.fsync(file.fileno())
+            if number % 20 == 0:
+                home.bixi("bucket", "snapshot", f"{tree.name}@after-{number}")
+    cool(home.s3, tree.name)
+    # The first 8 KiB of a file lie in the metadata.
+    wait_for("it has moved", lambda: home.bixi("class", "list")["tiers"][0]["stored_bytes"] == len(log) - 8192, pause=0.3)
+    assert len(cloud.store.sizes("blobs/")) == 1
+    wait_for("nothing is left here", lambda: home.server.status()["live_bytes"] == 0)
+    other = tree.mount().path
+    assert ((other / "log").read_bytes(), (other / ".snap/after-20/log").read_bytes()) == (log, log[: 21 * 4096])
+    assert contents(home.s3, tree.name) == {"log": log}
+    home.assert_sound()
+    (top / "log").unlink()
+    for number in 0, 20, 40:
+        home.bixi("bucket", "delete", f"{tree.name}@after-{number}")
+    wait_for("it is deleted there", lambda: not cloud.store.sizes("blobs/"), pause=0.3)
+
+
+@pytest.mark.long
+def test_a_download_goes_on_while_the_small_pieces_of_its_file_move(home, tree):
+    for number in range(64):
+        home.s3.put_object(Bucket=tree.name, Key="log", Body=BODY[: MIB // 2], WriteOffsetBytes=number * MIB // 2)
+    download = home.s3.get_object(Bucket=tree.name, Key="log")["Body"]
+    start = download.read(10)
+    cool(home.s3, tree.name)
+    holds(home, 32)
+    wait_for("its chunks are gone", lambda: home.bixi("reclaim") and home.server.status()["chunks"]["total"] == 0, pause=1)
+    assert start + download.read() == BODY[: MIB // 2] * 64
+
+
+@pytest.mark.long
+def test_restores_and_copies_fetch_nothing(home, tree, cloud):
+    home.s3.create_bucket(Bucket="flat")
+    home.s3.upload_fileobj(io.BytesIO(BODY * 3), "flat", "parts", {"StorageClass": COLD})
+    home.s3.put_object(Bucket=tree.name, Key="file", Body=BODY)
+    cool(home.s3, tree.name)
+    holds(home, 12)
+    path = tree.mount().path / "file"
+    with open(path, "r+b", buffering=0) as file:
+        os.pwrite(file.fileno(), b"warm" * 1024, MIB)
+        file.truncate(4 * MIB)
+    content = BODY[:MIB] + b"warm" * 1024 + BODY[MIB + 4096 :] + bytes(MIB)
+    home.bixi("bucket", "snapshot", f"{tree.name}@before")
+    cloud.reads()
+
+    made = home.s3.copy_object(Bucket=tree.name, Key="copy", CopySource=f"{tree.name}/file")["CopyObjectResult"]
+    assert made["ETag"] == home.s3.head_object(Bucket=tree.name, Key="copy")["ETag"] != home.s3.head_object(Bucket=tree.name, Key="file")["ETag"]
+    home.s3.copy_object(Bucket=tree.name, Key="copy", CopySource=f"{tree.name}/copy", Metadata={"a": "b"}, MetadataDirective="REPLACE")
+    home.s3.copy_object(Bucket=tree.name, Key="old", CopySource=f"{tree.name}/.snap/before/file")
+    home.s3.copy_object(Bucket="flat", Key="copy", CopySource="flat/parts", StorageClass=COLD)
+    path.write_bytes(b"lost")
+    home.bixi("fs", "restore", f"{tree.name}/file", "--from", "before")
+    assert cloud.reads() == 0
+    assert contents(home.s3, tree.name) == dict.fromkeys(["file", "copy", "old"], content) and path.read_bytes() == content
+    home.s3.delete_object(Bucket="flat", Key="parts")
+    assert home.s3.get_object(Bucket="flat", Key="copy", ChecksumMode="ENABLED")["Body"].read() == BODY * 3
+    home.assert_sound()
 
 
 @pytest.mark.long

@@ -75,7 +75,7 @@ def test_a_repeated_call_runs_once(server, tree):
 def test_a_client_keeps_its_locks_at_another_node_and_its_old_session_changes_nothing(nodes, tree):
     file, rival = opened(nodes[1], tree.name), opened(nodes[2], tree.name)
     session, root, locked = file.session, file.session.mount(tree.name), file.lock()
-    assert session.server_name == rival.session.server_name
+    assert session.server_name == rival.session.server_name and session.minor_id != rival.session.minor_id
     changes = [
         (file.handle, "WRITE", locked.stateid, u64(0), 2, b"old"),
         (file.handle, "SETATTR", ANONYMOUS, attributes({SIZE: u64(0)})),
@@ -239,7 +239,7 @@ def test_bad_input_gets_its_status_and_the_connection_lives(server, tree):
         ("BADHANDLE", root[:-1], "GETFH"), ("BADNAME", root, "LOOKUP", ".."), ("BADNAME", root, "REMOVE", "a/b"),
         ("INVAL", root, "LOOKUP", ""), ("NAMETOOLONG", root, "LOOKUP", "n" * 256), ("BADTYPE", root, "CREATE", 1, "a", attributes({})),
         ("BAD_COOKIE", root, "READDIR", u64(1), u64(0), 0, 999, bitmap()), ("TOOSMALL", root, "READDIR", u64(0), u64(0), 0, 20, bitmap()),
-        ("INVAL", root, "OPEN", 0, 1, 2, u64(0), "denies writers", 0, 0, "file"), ("NO_GRACE", root, "OPEN", 0, 1, 0, u64(0), "", 0, 1, 0),
+        ("INVAL", root, "OPEN", 0, 1, 4, u64(0), "no such denial", 0, 0, "file"), ("NO_GRACE", root, "OPEN", 0, 1, 0, u64(0), "", 0, 1, 0),
         ("ISDIR", root, "READ", ANONYMOUS, u64(0), 1), ("NOFILEHANDLE", root, "LINK", "name"),
         ("BAD_STATEID", file.handle, "READ", (1, 2, 3, 4), u64(0), 1), ("OK", file.handle, "READ", ANONYMOUS, end, 2**32 - 1),
         ("FBIG", file.handle, "WRITE", ANONYMOUS, end, 0, b"four"), ("FBIG", file.handle, "DEALLOCATE", ANONYMOUS, end, end),

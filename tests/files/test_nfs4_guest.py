@@ -115,12 +115,42 @@ def test_a_mount_needs_no_options_and_has_holes_and_extended_attributes(guest, a
     guest.run("cd /mnt; yes | head -c 65536 >file; /usr/bin/fallocate -p -o 4096 -l 8192 file; setfattr -n user.colour -v red file")
     local = tree.mount().path / "file"
     assert os.getxattr(local, "user.colour") == b"red" and local.read_bytes().count(0) == 8192
+    assert guest.run("/usr/bin/fallocate -l 100000 /mnt/long; wc -c </mnt/long; rm /mnt/long") == "100000"
     assert 'user.colour="red"' in guest.run("getfattr -d /mnt/file")
     assert guest.run("python3 -c 'import os; print(os.lseek(0, 0, os.SEEK_HOLE), os.lseek(0, 4096, os.SEEK_DATA))' </mnt/file") == "4096 12288"
     tree.run("fs", "snapshots", tree.name, "--take", "one")
     assert guest.run("rm /mnt/file; wc -c </mnt/.snap/one/file; umount /mnt; kill $(cat /tmp/relay.pid)") == "65536"
     guest.mount(address.nfs_port, tree.name, "/mnt", "vers=4.1")
     assert guest.run("cd /mnt; touch $(seq 300); ls -l | wc -l; cd; umount /mnt") == "301"
+
+
+def test_a_program_runs_on_through_failovers_while_another_client_replaces_it(server, guest, mounted, tree, fail_over):
+    guest.run("cp /usr/bin/sqlite3 /mnt/program; mkfifo /tmp/input")
+    guest.spawn("program", "sh -c 'exec /mnt/program <>/tmp/input'")
+    guest.run("echo 'select 1;' >/tmp/input; until grep -q 1 /tmp/program.log; do sleep 0.2; done; sleep 2")
+    server.client().put_object(Bucket=tree.name, Key="program", Body=b"a newer version")
+    for _ in range(2):
+        with fail_over():
+            guest.run("echo 3 >/proc/sys/vm/drop_caches; ls /mnt; sleep 6")
+    assert tree.fsck()["open_orphans"] == 1
+    guest.run("echo 3 >/proc/sys/vm/drop_caches; printf '.help\\n.quit\\n' >/tmp/input; while kill -0 $(cat /tmp/program.pid); do sleep 0.2; done")
+    assert ".timeout" in guest.run("cat /tmp/program.log")
+    wait_for("its space is back", lambda: tree.fsck()["orphans"] == 0, 120)
+
+
+def test_a_machine_mounts_two_nodes_by_their_own_addresses(nodes, guest, tree):
+    for place, node in ("/mnt", nodes[1]), ("/second", nodes[2]):
+        guest.mount(node.nfs_port, tree.name, place, "max_connect=2")
+    guest.run("for n in $(seq 20); do dd if=/dev/zero of=/second/file$n bs=64k count=4 conv=fsync; done")
+    assert guest.run("awk '/CREATE_SESSION/ { print $2 }' /proc/self/mountstats | sort -n | tail -1") in {"1", "2"}
+    # Linux takes mounts of different minor versions for different clients, which keeps each with its node.
+    guest.mount(nodes[2].nfs_port, tree.name, "/third", "vers=4.1")
+    nodes[1].signal(signal.SIGSTOP)
+    try:
+        assert guest.run("echo written >/third/file; cat /third/file") == "written"
+    finally:
+        nodes[1].signal(signal.SIGCONT)
+    guest.run("umount /mnt /second /third")
 
 
 def test_pjdfstest_gives_what_it_gives_on_the_local_file_system(guest, mounted, fail_over):

@@ -82,6 +82,15 @@ pub(crate) struct Body {
     pub(super) segments: Vec<BodySegment>,
     /// One for each blob of an encrypted object, whose `segments` count stored bytes.
     pub(super) encrypted: Vec<BlobEncryption>,
+    pub(super) file: Option<FileVersion>,
+}
+
+/// The file of a tree whose pieces a body has.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct FileVersion {
+    pub bucket: BucketId,
+    pub inode: u64,
+    pub version: u64,
 }
 
 impl Body {
@@ -113,7 +122,12 @@ impl Body {
             range: map.end..file.attributes.size,
         });
         segments.retain(|segment| segment.range().0 < segment.range().1);
-        Some(Body { segments, encrypted: Vec::new() })
+        let file = FileVersion { bucket, inode: file.attributes.inode, version: file.attributes.version };
+        Some(Body { segments, encrypted: Vec::new(), file: Some(file) })
+    }
+
+    pub(crate) fn has_cold_bytes(&self) -> bool {
+        self.segments.iter().any(|segment| matches!(segment, BodySegment::Remote { .. }))
     }
 
     pub(crate) fn last_encrypted_part(&self) -> u32 {
@@ -122,7 +136,7 @@ impl Body {
 
     pub(crate) fn of_extents(blob: u64, row: &BlobRow) -> Body {
         let segments = row.extents.iter().map(|row| BodySegment::Extent { extent: row.extent(), blob, base: 0 });
-        Body { segments: segments.collect(), encrypted: Vec::new() }
+        Body { segments: segments.collect(), ..Body::default() }
     }
 
     /// Builds an object's body from its blobs. For a large object `blobs` is empty, and they are looked up later.
@@ -144,9 +158,9 @@ impl Body {
             at += part.len;
         }
         if row.meta.encryption.is_empty() {
-            return (at == row.size).then_some(Body { segments, encrypted: Vec::new() });
+            return (at == row.size).then_some(Body { segments, ..Body::default() });
         }
-        Some(Body { segments, encrypted: encrypted_blobs(row)? })
+        Some(Body { segments, encrypted: encrypted_blobs(row)?, file: None })
     }
 }
 

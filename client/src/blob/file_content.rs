@@ -11,7 +11,7 @@ use proto::remote_place::RemotePlace;
 use proto::rows::ExtentRow;
 use proto::tree::change::Caller;
 use proto::tree::errno::Errno;
-use proto::tree::query::{AskMap, FileMap, Question};
+use proto::tree::query::{AskMap, FileMap, Question, Span};
 use types::ids::ChunkId;
 
 use crate::chunk::reader::{ChunkReader, READ_MAX, ReadError};
@@ -168,12 +168,18 @@ fn local_runs(map: &FileMap) -> impl Iterator<Item = Run<'_>> {
     })
 }
 
-/// Each lies in one block, so that a block which no cache has does not fail the read of its neighbour.
+/// Joins pieces that are neighbours in both file and blob. Each run lies in one block, so that a block which no cache has does not fail the
+/// read of its neighbour.
 fn remote_runs(map: &FileMap) -> impl Iterator<Item = Run<'_>> {
-    let remote_spans = map.spans.iter().filter_map(|span| Some((&span.piece, span.remote.as_deref()?)));
-    remote_spans.flat_map(|(piece, place)| {
+    let continues = |Span { piece, .. }: &Span, Span { piece: next, .. }: &Span| {
+        (piece.blob, piece.start + piece.len, piece.in_blob().end) == (next.blob, next.start, next.blob_offset)
+    };
+    let stretches = map.spans.chunk_by(continues).filter_map(|spans| Some((spans, spans[0].remote.as_deref()?)));
+    stretches.flat_map(|(spans, place)| {
+        let piece = &spans[0].piece;
         let first = piece.blob_offset - place.start;
-        cold_reads::cut(first..first + piece.len, BLOCK_LEN).map(move |part| Run {
+        let len: u64 = spans.iter().map(|span| span.piece.len).sum();
+        cold_reads::cut(first..first + len, BLOCK_LEN).map(move |part| Run {
             in_file: piece.start + (part.start - first),
             source: RunSource::Remote(place),
             offset: part.start,

@@ -11,11 +11,12 @@ use platform::buffer::Buffer;
 use platform::tasks::TaskHandle;
 use proto::cold_reads::{CacheUse, READ_LEN_MAX, cut};
 use proto::rows::BlobRow;
+use proto::tree::query::{AskInode, Question};
 use rpc::request::carried;
 use types::extent::Extent;
 use types::ids::{ChunkId, Partition};
 
-use super::body::{Body, BodySegment, ColdBlob, UnlistedBlob, segments_of};
+use super::body::{Body, BodySegment, ColdBlob, FileVersion, UnlistedBlob, segments_of};
 use super::cipher::Decryptor;
 use super::{Blobs, file_content};
 use crate::chunk::reader::{ChunkReader, READ_MAX, ReadError};
@@ -45,6 +46,7 @@ pub struct BlobReader {
     prefetched: VecDeque<Prefetch>,
     decryptor: Option<Box<Decryptor>>,
     cache_use: CacheUse,
+    file: Option<FileVersion>,
 }
 
 impl BlobReader {
@@ -64,7 +66,15 @@ impl BlobReader {
         let wanted = pieces_of(&body.segments, range);
         let meta = blobs.0.meta.clone();
         let reader = blobs.0.reader.clone();
-        BlobReader { meta, reader, wanted, prefetched: VecDeque::new(), decryptor: None, cache_use: CacheUse::Fill }
+        BlobReader {
+            meta,
+            reader,
+            wanted,
+            prefetched: VecDeque::new(),
+            decryptor: None,
+            cache_use: CacheUse::Fill,
+            file: body.file,
+        }
     }
 
     /// Keeps the cold data of an object out of the nodes' caches, for work that reads it only once.
@@ -113,7 +123,8 @@ impl BlobReader {
                     Prefetch::Reading(self.reader.platform().tasks().spawn(carried(work)))
                 }
                 BodySegment::Extent { extent, blob, base } => {
-                    let work = read_piece(self.reader.clone(), extent, blob, extent.logical.wrapping_sub(base));
+                    let file = self.file.map(|file| (file, self.meta.clone()));
+                    let work = read_piece(self.reader.clone(), extent, blob, extent.logical.wrapping_sub(base), file);
                     Prefetch::Reading(self.reader.platform().tasks().spawn(carried(work)))
                 }
             });
@@ -209,13 +220,38 @@ fn pieces_of(segments: &[BodySegment], range: Range<u64>) -> VecDeque<BodySegmen
 
 /// Reads a piece of a blob, starting at offset `inside`. If its chunk is gone, a compaction may have moved the bytes,
 /// so the blob is looked up again.
-async fn read_piece(reader: ChunkReader, extent: Extent, blob: u64, inside: u64) -> Result<Bytes, ReadError> {
-    match reader.read(extent.chunk, extent.offset, extent.len).await {
+async fn read_piece(
+    reader: ChunkReader,
+    extent: Extent,
+    blob: u64,
+    inside: u64,
+    file: Option<(FileVersion, MetaClient)>,
+) -> Result<Bytes, ReadError> {
+    let read = match reader.read(extent.chunk, extent.offset, extent.len).await {
         Err(ReadError::Gone(_)) => {
             Box::pin(read_anywhere(&reader, extent.chunk.partition(), blob, inside..inside + extent.len)).await
         }
-        other => other,
+        other => return other,
+    };
+    match (read, file) {
+        (Err(gone @ ReadError::Gone(_)), Some((file, meta))) => {
+            Box::pin(read_unchanged(meta, reader, file, extent.logical..extent.logical + extent.len)).await?.ok_or(gone)
+        }
+        (read, _) => read,
     }
+}
+
+/// The pieces of a file can get another blob while its content stays. Returns `None` if the file has changed.
+async fn read_unchanged(
+    meta: MetaClient,
+    reader: ChunkReader,
+    FileVersion { bucket, inode, version }: FileVersion,
+    range: Range<u64>,
+) -> Result<Option<Bytes>, ReadError> {
+    let tree = TreeClient::new(meta, bucket, FILE_TIMEOUT);
+    let read = read_file(tree.clone(), reader, inode, range).await;
+    let now = tree.ask(Question::Stat(AskInode { inode })).await;
+    now.is_ok_and(|view| view.attributes.version == version).then_some(read).transpose()
 }
 
 /// Reads a range of a blob that is stored in a remote. The blob may have been deleted, or moved back into the pool,

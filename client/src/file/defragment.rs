@@ -49,6 +49,9 @@ impl Defragmenter {
         let session = tree.session().await?;
         let offset = range.start;
         let (map, _) = file_content::map(tree, blobs.reader(), inode, range).await?;
+        if map.spans.iter().any(|span| span.remote.is_some()) {
+            return Ok(());
+        }
         let bytes = blobs.read_map(offset, &map).await.map_err(|_| Errno::Io)?;
         let (body, _pins) = blobs.store_run(tree.partition(), offset, &[bytes]).await.map_err(|_| Errno::Io)?;
         tree.change_in(session, Change::Rewrite(Rewrite { inode, offset, body, fingerprint: map.fingerprint })).await?;

@@ -359,7 +359,7 @@ impl Handle {
         context.tree.wait_behind_writes(waiting).await?.map_err(|_| Errno::Io)
     }
 
-    async fn map(&self, offset: u64, len: u64) -> Result<(proto::tree::query::FileMap, u64)> {
+    pub(super) async fn map(&self, offset: u64, len: u64) -> Result<(proto::tree::query::FileMap, u64)> {
         file_content::map(
             &self.context.tree,
             self.context.blobs.reader(),

@@ -177,8 +177,15 @@ impl Mount {
     /// Like [`Mount::attributes`], for a caller that may have come through an export.
     #[boxed(?Send)]
     pub async fn attributes_for(&self, caller: &Caller, inode: u64) -> Result<Attributes> {
+        Ok(self.view_for(caller, inode).await?.attributes)
+    }
+
+    /// The same with all else that a `stat` tells.
+    #[boxed(?Send)]
+    pub async fn view_for(&self, caller: &Caller, inode: u64) -> Result<TreeView> {
         self.drain(inode).await?;
-        Ok(self.observe(self.tree().ask_cached_as(caller, Question::Stat(AskInode { inode })).await?.0.attributes))
+        let view = self.tree().ask_cached_as(caller, Question::Stat(AskInode { inode })).await?.0;
+        Ok(TreeView { attributes: self.observe(view.attributes), ..view })
     }
 
     /// Whether the mode and the ACL of an inode grant all of `wanted`.
@@ -212,6 +219,17 @@ impl Mount {
         let (mut handle, attributes) = self.open_with_quota(inode).await?;
         handle.database = self.journals.database_of_inode(inode).await?;
         Ok((handle, attributes))
+    }
+
+    /// Like [`Mount::open`], also for an orphan that this mount has promised not to open. The handle does not keep that from being purged.
+    #[boxed(?Send)]
+    pub async fn open_unprotected(&self, inode: u64) -> Result<Handle> {
+        let mut handle = self.handle(inode);
+        let view = self.tree().ask(Question::Open(AskInode { inode })).await?;
+        handle.file.writes.observe_quota(view.quota_left);
+        self.observe(view.attributes);
+        handle.database = self.journals.database_of_inode(inode).await?;
+        Ok(handle)
     }
 
     async fn open_with_quota(&self, inode: u64) -> Result<(Handle, Attributes)> {

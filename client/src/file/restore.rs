@@ -3,14 +3,15 @@
 //! A crash leaves the target whole, old or restored, and may leave a `.bixi-restore-*` beside it.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 
 use async_recursion::async_recursion as boxed;
 use futures_util::future::join_all;
 use proto::tree::change::{
-    Action, Caller, Create, Dentry, Link, NewTime, Rename, RenameMode, SetAttributes, SetQuota, SetXattr,
+    Action, Caller, CopyRange, Create, Dentry, Link, NewTime, Rename, RenameMode, SetAttributes, SetQuota, SetXattr,
 };
 use proto::tree::errno::Errno;
-use proto::tree::query::{AskEntries, AskInode, AskXattr, Question};
+use proto::tree::query::{AskEntries, AskInode, AskXattr, Question, Span};
 use proto::tree::rows::{Attributes, Quota};
 use tree::{mode, security};
 
@@ -108,7 +109,7 @@ async fn copy_entries(
 async fn copy_file(mount: &Mount, source: Attributes, at: Dentry) -> Result<u64> {
     let copy = create(mount, source, at).await?;
     if mode::is_file(source.mode) && source.size > 0 {
-        copy_content(mount, source.inode, copy).await?;
+        copy_content(mount, source, copy).await?;
     }
     copy_attributes(mount, source, copy).await.map(|()| copy)
 }
@@ -130,20 +131,34 @@ async fn create(mount: &Mount, source: Attributes, at: Dentry) -> Result<u64> {
     Ok(made.inode)
 }
 
-async fn copy_content(mount: &Mount, from: u64, to: u64) -> Result<()> {
-    let from = mount.open(from).await?.0;
-    let to = mount.open(to).await?.0;
-    let mut end = 0;
-    loop {
-        let start = match from.seek_data(end).await {
-            Err(Errno::PastEnd) => return to.flush().await,
-            start => start?,
-        };
-        end = from.seek_hole(start).await?;
-        for offset in (start..end).step_by(COPY_LEN as usize) {
-            to.write(Position::At(offset), from.read(offset, COPY_LEN.min(end - offset) as usize).await?).await?;
+/// Cold bytes are shared, so that they stay cold. The others are read, so that a damaged file replaces no whole one.
+async fn copy_content(mount: &Mount, source: Attributes, copy: u64) -> Result<()> {
+    let from = mount.open(source.inode).await?.0;
+    let to = mount.open(copy).await?.0;
+    let end_of = |span: &Span| span.piece.start + span.piece.len;
+    let continues =
+        |one: &Span, next: &Span| end_of(one) == next.piece.start && one.remote.is_some() == next.remote.is_some();
+    let mut mapped = 0;
+    while mapped < source.size {
+        let (map, _) = from.map(mapped, source.size - mapped).await?;
+        for stretch in map.spans.chunk_by(continues) {
+            let mut offset = stretch[0].piece.start;
+            let end = end_of(&stretch[stretch.len() - 1]);
+            while offset < end {
+                let len = end - offset;
+                let copied_len = if stretch[0].remote.is_some() {
+                    let range = CopyRange { from_offset: offset, to_offset: offset, len, ..CopyRange::default() };
+                    to.copy_from(&Caller::default(), &from, range).await?
+                } else {
+                    let bytes = from.read(offset, COPY_LEN.min(len) as usize).await?;
+                    to.write(Position::At(offset), bytes.clone()).await.map(|_| bytes.len() as u64)?
+                };
+                offset += NonZeroU64::new(copied_len).ok_or(Errno::Io)?.get();
+            }
         }
+        mapped = map.end;
     }
+    to.flush().await
 }
 
 async fn copy_attributes(mount: &Mount, source: Attributes, copy: u64) -> Result<()> {

@@ -9,7 +9,7 @@ use proto::outcome::ObjectDeleted;
 use proto::query::AskVersions;
 use proto::rows::{BucketKind, Versioning};
 use proto::version::{CopyObject, NULL, ObjectUpdate, SHARED_BLOBS_MAX, UpdateObject};
-use proto::{ask, level};
+use proto::{ask, class, level};
 use types::names::ObjectKey;
 
 use super::api::{BucketInfo, ListQuery, ObjectInfo, ObjectSummary, WriteConditions};
@@ -100,10 +100,25 @@ impl Objects {
         self.command_in(bucket, &command).await.map(drop)
     }
 
+    /// Whether an object's bytes lie in a remote, or its class sends them there.
+    #[boxed(?Send)]
+    pub async fn is_cold(&self, object: &ObjectInfo) -> Result<bool, ObjectError> {
+        match class::number(&object.meta.storage_class) {
+            Some(number @ 1..) if !object.body.has_cold_bytes() => {
+                Ok(class::remote(&self.cluster().await?, number).is_some())
+            }
+            _ => Ok(object.body.has_cold_bytes()),
+        }
+    }
+
     /// Whether an object of `class` in `bucket` can share the stored bytes of `source`.
     #[boxed(?Send)]
     pub async fn can_share(&self, source: &ObjectInfo, bucket: &BucketInfo, class: &str) -> Result<bool, ObjectError> {
-        // A file of a tree bucket has no `first_blob`, so its bytes cannot be shared.
+        // Other files are copied, so that the copy gets an MD5 and does not go cold with its source.
+        if bucket.kind == BucketKind::Tree && source.reference.bucket == bucket.id.0 && source.body.has_cold_bytes() {
+            return Ok(source.meta.storage_class == class && self.has_level(level::SHARED_COLD_BYTES).await?);
+        }
+        // A file of a tree bucket has no `first_blob`.
         Ok(source.reference.first_blob != 0
             && bucket.kind == BucketKind::Flat
             && partition_of(source.reference.bucket) == partition_of(bucket.id)
@@ -130,6 +145,7 @@ impl Objects {
             meta: convert::meta_row(&meta),
             source: source.reference.clone(),
             conditions: convert::conditions(conditions),
+            file_etag: if bucket.kind == BucketKind::Tree { source.meta.etag.clone() } else { String::new() },
         });
         committed(bucket, key, self.command_in(bucket, &command).await?.object)
     }

@@ -73,7 +73,7 @@ impl Admission {
         caller.export = export.as_ref().map_or(0, |export| export.listed.row.id);
         let key = Rc::clone(export.as_ref().map_or(&self.key, |export| &export.key));
         let tree = self.trees.get(id.bucket, account_of(export.as_deref())).await?;
-        Ok(ServedFile { tree, export, key, caller, id })
+        Ok(ServedFile { tree, export, key, caller, id, is_unsettled: false })
     }
 
     pub fn meter(&self, file: &AdmittedFile) -> HostMeter {

@@ -77,9 +77,16 @@ pub enum Rejection {
 
 /// The transaction id and the call in a record; `None` if it is not a call.
 pub fn decode(record: Bytes) -> Option<(u32, Result<Call, Rejection>)> {
+    let record_len = record.len();
     let mut reader = Reader(record);
     let xid = reader.word()?;
-    (reader.fixed::<msg_type>()? == msg_type::CALL).then(|| (xid, decode_body(reader)))
+    (reader.fixed::<msg_type>()? == msg_type::CALL).then(|| (xid, decode_body(reader, record_len)))
+}
+
+/// Whether a record that begins with these bytes can be a COMPOUND.
+pub(super) fn may_be_compound(beginning: &[u8]) -> bool {
+    let after_xid = xdr::words(&[msg_type::CALL as u32, RPC_VERSION_2, nfs3::PROGRAM, VERSION_4, 1]);
+    beginning.iter().skip(4).zip(after_xid).all(|(found, expected)| *found == expected)
 }
 
 /// A reply up to the procedure's results.
@@ -101,7 +108,7 @@ pub(super) fn reply_header(xid: u32, rejection: Option<Rejection>) -> Vec<u8> {
     xdr::words(&[&[xid, msg_type::REPLY as u32], &body[..]].concat())
 }
 
-fn decode_body(mut reader: Reader) -> Result<Call, Rejection> {
+fn decode_body(mut reader: Reader, record_len: usize) -> Result<Call, Rejection> {
     let mut word = || reader.word().ok_or(Rejection::Arguments);
     if word()? != RPC_VERSION_2 {
         return Err(Rejection::RpcVersion);
@@ -116,7 +123,7 @@ fn decode_body(mut reader: Reader) -> Result<Call, Rejection> {
         (mount::PROGRAM, mount::VERSION) => of_mount(number.try_into().map_err(|_| Rejection::Procedure)?, &mut reader),
         (nfs3::PROGRAM, VERSION_4) => match number {
             0 => Some(Procedure::Nothing),
-            1 => Compound::decode(&mut reader).map(Procedure::Compound),
+            1 => Compound::decode(&mut reader, record_len).map(Procedure::Compound),
             _ => return Err(Rejection::Procedure),
         },
         (nfs3::PROGRAM, _) => return Err(Rejection::ProgramVersion { highest: VERSION_4 }),

@@ -28,6 +28,10 @@ use super::request::RECORD_LEN_MAX;
 use super::service::Service;
 
 const SHORT_RECORD_LEN: usize = 16 << 10;
+/// A call of version 4 of up to this length is skipped and refused if it is too long. A longer one ends its connection.
+const SKIPPED_LEN_MAX: usize = 16 << 20;
+/// This has the headers of a call and its SEQUENCE.
+const HEAD_LEN: usize = 2048;
 const FRAGMENTS_MAX: usize = 1024;
 /// Calls of one connection in flight. Beyond that it is not read.
 const CALLS_MAX: usize = 32;
@@ -47,6 +51,13 @@ pub(super) struct Connection {
     pub permit: Permit,
     /// The gateway's stall count at the time when the connection was accepted.
     pub stalls_before: StallCount,
+}
+
+struct Record {
+    bytes: Bytes,
+    /// So many further bytes were not kept, because the record is too long.
+    skipped_len: usize,
+    _memory: Option<Portion>,
 }
 
 struct Reply {
@@ -102,16 +113,20 @@ impl Connection {
         let mut last_known = self.service.anonymous_meter();
         while let Ok(slot) = replies.clone().reserve_owned().await {
             reader.fill_buf().await?;
-            let (record, _buffer) = clock
+            let Record { bytes: record, skipped_len, _memory } = clock
                 .timeout(SEND_TIMEOUT, read_record(&mut reader, &last_known))
                 .await
                 .map_err(io::Error::other)??;
             let record_len = record.len();
-            let (xid, call) = call::decode(record).ok_or_else(|| io::Error::other("a record is not an RPC call"))?;
+            let (xid, mut call) =
+                call::decode(record).ok_or_else(|| io::Error::other("a record is not an RPC call"))?;
+            if let Ok(Call { procedure: Procedure::Compound(compound), .. }) = &mut call {
+                compound.record_len += skipped_len;
+            }
             self.permit.waits(self.platform.clock().now());
             let procedure = call.as_ref().ok().map(|call| &call.procedure);
-            if matches!(procedure, Some(Procedure::Compound(compound)) if compound.is_too_long) {
-                return Err(io::Error::other("a COMPOUND has too many operations"));
+            if matches!(procedure, Some(Procedure::Compound(compound)) if compound.is_impossible()) {
+                return Err(io::Error::other("a COMPOUND announces more operations than it has words"));
             }
             let known = match &call {
                 Ok(call) => self.service.receive(&self.peer, call).await,
@@ -197,31 +212,44 @@ impl Connection {
 }
 
 /// Its account is not known yet, so a long record takes memory of the account of the call before it.
-async fn read_record(
-    reader: &mut BufReader<ReadHalf<Stream>>,
-    meter: &HostMeter,
-) -> io::Result<(Bytes, Option<Portion>)> {
+async fn read_record(reader: &mut BufReader<ReadHalf<Stream>>, meter: &HostMeter) -> io::Result<Record> {
     let mut memory = None;
     let mut record = Vec::new();
+    let mut skipped_len = 0;
     for _ in 0..FRAGMENTS_MAX {
         let fragment = fragment_header { header: reader.read_u32().await? };
         let len = fragment.fragment_length() as usize;
-        let total_len = record.len() + len;
-        if total_len > RECORD_LEN_MAX {
+        let total_len = record.len() + skipped_len + len;
+        if total_len > SKIPPED_LEN_MAX {
             break;
         }
-        if total_len > SHORT_RECORD_LEN && memory.is_none() {
-            memory = Some(meter.unasked_memory(if fragment.eof() { total_len } else { RECORD_LEN_MAX }).await);
+        let is_too_long = total_len > RECORD_LEN_MAX;
+        let kept_len = if is_too_long { total_len.min(HEAD_LEN).max(record.len()) } else { total_len };
+        if kept_len > SHORT_RECORD_LEN && memory.is_none() {
+            memory = Some(meter.unasked_memory(if fragment.eof() { kept_len } else { RECORD_LEN_MAX }).await);
         }
-        record.reserve(len);
-        let mut body = (&mut *reader).take(len as u64);
-        while record.len() < total_len {
+        let mut body = (&mut *reader).take((kept_len - record.len()) as u64);
+        record.reserve(kept_len - record.len());
+        while record.len() < kept_len {
             if body.read_buf(&mut record).await? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
+            if is_too_long && !call::may_be_compound(&record) {
+                return Err(io::Error::other("a record is too long"));
+            }
+        }
+        if is_too_long {
+            if !call::may_be_compound(&record) {
+                break;
+            }
+            let rest_len = (total_len - kept_len - skipped_len) as u64;
+            if tokio::io::copy_buf(&mut (&mut *reader).take(rest_len), &mut tokio::io::sink()).await? < rest_len {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            skipped_len = total_len - kept_len;
         }
         if fragment.eof() {
-            return Ok((record.into(), memory));
+            return Ok(Record { bytes: record.into(), skipped_len, _memory: memory });
         }
     }
     Err(io::Error::other("a record is too long or has too many fragments"))

@@ -1,8 +1,8 @@
 //! The other end of a connection, and the record of what it uses.
 
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -19,6 +19,7 @@ use super::config::Config;
 
 /// Only root can send from a port below this.
 const UNPRIVILEGED_PORT: u16 = 1024;
+const SESSIONS_MAX: usize = 256;
 const PROTOCOL: &str = "nfs";
 
 pub(super) struct Peer {
@@ -28,6 +29,8 @@ pub(super) struct Peer {
     pub may_use_plain_names: bool,
     /// An export has admitted it, or its client of version 4 on an earlier connection.
     pub is_known: Cell<bool>,
+    /// The nonces of the last sessions of version 4 that have used this connection.
+    sessions: RefCell<VecDeque<u64>>,
     /// What it calls itself in its credentials.
     name: OnceCell<String>,
     exports: RefCell<BTreeMap<u64, (Rc<Connection>, Attachment)>>,
@@ -44,12 +47,25 @@ impl Peer {
             origin: NfsOrigin { address: address.to_string(), has_privileged_port: source.port() < UNPRIVILEGED_PORT },
             may_use_plain_names: config.allows(address),
             is_known: Cell::new(false),
+            sessions: RefCell::default(),
             name: OnceCell::new(),
             exports: RefCell::default(),
             plain_trees: RefCell::default(),
             platform: platform.clone(),
             trail: Arc::clone(&config.trail),
         }
+    }
+
+    pub fn bind_session(&self, nonce: u64) {
+        if !self.has_session(nonce) {
+            let mut sessions = self.sessions.borrow_mut();
+            sessions.truncate(SESSIONS_MAX - 1);
+            sessions.push_front(nonce);
+        }
+    }
+
+    pub fn has_session(&self, nonce: u64) -> bool {
+        self.sessions.borrow().contains(&nonce)
     }
 
     pub fn note_name(&self, name: &[u8]) {

@@ -26,12 +26,14 @@ use super::peer::Peer;
 use super::reply_cache::ReplyCache;
 use super::service::Service;
 use super::v4::clients::{Clients, LeaseRenewal};
+use super::v4::open_recorder::{OpenRecorder, OpenRecording};
 use super::v4::service::CompoundService;
 
 /// The most connections, if file descriptors allow. Each may hold one record that is not admitted yet.
 pub const CONNECTIONS_MAX: usize = 1024;
 /// Calls of all connections that run or wait for their reply to be sent.
 const CALLS_MAX: u32 = 256;
+const LAST_OPENS_PATIENCE: Duration = Duration::from_secs(5);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The most connections that Linux queues for a listener by default.
 const BACKLOG_MAX: usize = 4096;
@@ -50,10 +52,12 @@ pub async fn serve(listener: Listener, meta: MetaClient, objects: Objects, key: 
     let call_shares = FairBudget::new(CALLS_MAX as usize);
     let clients = Rc::new(Clients::new(&meta));
     let renewal = platform.spawn_worker(LeaseRenewal(Rc::clone(&clients)));
+    let recorder = Rc::new(OpenRecorder::new(platform.clock(), Rc::clone(&clients)));
+    let recording = platform.spawn_worker(OpenRecording(Rc::clone(&recorder)));
     let trees = Rc::new(OpenTrees::new(meta, objects, stalls.clone(), config.plain_names.clone()));
     let expiry = platform.spawn_worker(Expiry(Rc::clone(&trees)));
     let admission = Rc::new(Admission { config, key: Rc::new(key), exports, trees, tenants });
-    let compounds = CompoundService::new(&platform, Rc::clone(&admission), clients);
+    let compounds = CompoundService::new(&platform, Rc::clone(&admission), clients, Rc::clone(&recorder));
     let replies = ReplyCache::new(platform.clock().clone());
     let service = Rc::new(Service { admission, compounds, replies, stalls, call_shares });
     let calls = Arc::new(Semaphore::new(CALLS_MAX as usize));
@@ -65,6 +69,10 @@ pub async fn serve(listener: Listener, meta: MetaClient, objects: Objects, key: 
     // The semaphore is fair: no call that arrives from now on is admitted.
     let _all_calls = calls.acquire_many(CALLS_MAX).await;
     calls.close();
+    if platform.clock().timeout(LAST_OPENS_PATIENCE, recorder.flush()).await.is_err() {
+        tracing::warn!("the newest opens of NFS clients were not stored");
+    }
+    recording.abort();
     service.admission.trees.stop_idle(Duration::ZERO).await;
     expiry.abort();
     renewal.abort();

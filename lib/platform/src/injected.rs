@@ -181,6 +181,12 @@ mistakes! {
     ExportEndsWithEpoch = "export-ends-with-epoch",
     /// A call of an NFS client is carried out although the client has since begun a session at another gateway.
     NfsGenerationUnchecked = "nfs-generation-unchecked",
+    /// A gateway tells an NFS client that its session is unknown, and leaves that session alive at the gateway that has it.
+    NfsLeftSessionShared = "nfs-left-session-shared",
+    /// A deleted file is purged although an NFS client has stored an open of it.
+    NfsOpenFilePurged = "nfs-open-file-purged",
+    /// A gateway that an NFS client has left stores an open which the client has since closed at another gateway.
+    NfsClosedOpenStored = "nfs-closed-open-stored",
     /// An NVMe controller stays open when its node loses the volume, and serves again when the node gets it back.
     ControllerOutlivesOwnership = "controller-outlives-ownership",
     /// A host's new NVMe controller becomes optimized while its former one is still open.

@@ -85,7 +85,7 @@ counters! {
     Subdirectories = "subdirectories of a directory", u32, up Saturates, down Saturates;
     Delegations = "delegated directories", u64, up Saturates, down Saturates;
     DirectoryUsage = "files and bytes below a directory", i64, up Wraps, down Wraps;
-    NfsState = "NFS clients or locks of an account", u64, up Saturates, down Saturates;
+    NfsState = "NFS clients, locks or opens of an account", u64, up Saturates, down Saturates;
 }
 
 impl StoredCounter {

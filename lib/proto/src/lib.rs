@@ -40,6 +40,7 @@ pub mod members;
 pub mod meta;
 pub mod migration;
 pub mod nfs;
+pub mod nfs_opens;
 pub mod node_paths;
 pub mod object_edits;
 pub mod operations;

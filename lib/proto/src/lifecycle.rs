@@ -104,6 +104,28 @@ pub struct RunLifecycle {
     /// In a tree: the blobs of files that are due for a remote. Since feature level 35.
     #[prost(message, repeated, tag = "6")]
     pub file_blobs: Vec<DueBlob>,
+    /// Since feature level 41.
+    #[prost(message, repeated, tag = "7")]
+    pub file_ranges: Vec<DueRange>,
+}
+
+/// A range of a file whose small pieces are to get one blob, which belongs in the remote of this storage class.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct DueRange {
+    #[prost(uint64, tag = "1")]
+    pub inode: u64,
+    #[prost(uint64, tag = "2")]
+    pub start: u64,
+    #[prost(uint64, tag = "3")]
+    pub end: u64,
+    #[prost(uint32, tag = "4")]
+    pub class: u32,
+}
+
+impl RunLifecycle {
+    pub(crate) fn level(&self) -> u64 {
+        if self.file_ranges.is_empty() { crate::level::S3_SETTINGS } else { crate::level::SHARED_COLD_BYTES }
+    }
 }
 
 /// A blob of a file, and the storage class in whose remote it belongs.

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use prost::Message;
 
+use crate::level;
+
 /// A client's locks end when no gateway has reported it for this long.
 pub const LEASE: Duration = Duration::from_secs(90);
 /// After this much silence the client itself is forgotten.
@@ -51,7 +53,7 @@ pub struct NfsClientRow {
     /// Rises with each session, and when its locks expire.
     #[prost(uint64, tag = "5")]
     pub generation: u64,
-    /// The generation with which its present session began.
+    /// The generation with which its sessions at the present gateway began.
     #[prost(uint64, tag = "6")]
     pub session_generation: u64,
     /// The number that its locks have. They end when it gets another one.
@@ -67,6 +69,15 @@ pub struct NfsClientRow {
     /// If that export is for one machine: its addresses, from which the client may call too.
     #[prost(string, repeated, tag = "11")]
     pub other_addresses: Vec<String>,
+    /// The user that has introduced it. This and the next two fields exist since feature level 41.
+    #[prost(uint32, optional, tag = "12")]
+    pub principal: Option<u32>,
+    /// It had sent RECLAIM_COMPLETE when it was stored.
+    #[prost(bool, tag = "13")]
+    pub has_reclaimed: bool,
+    /// Gateways of earlier session generations can store no more opens for it.
+    #[prost(uint64, tag = "14")]
+    pub settled_generation: u64,
 }
 
 /// The client on whose behalf an operation runs. The operation fails with ESTALE unless this is its generation.
@@ -85,6 +96,9 @@ pub struct NfsAccountRow {
     pub nfs_clients: u64,
     #[prost(uint64, tag = "2")]
     pub nfs_locks: u64,
+    /// Since feature level 41.
+    #[prost(uint64, tag = "3")]
+    pub nfs_opens: u64,
 }
 
 /// A file on which a client has had locks through an export; 0 stands for a plain name.
@@ -117,6 +131,9 @@ pub struct BeginNfsSession {
     pub client: u64,
     #[prost(uint32, tag = "2")]
     pub sequence: u32,
+    /// The sending gateway has other sessions of this session generation. If that is still the client's, they go on. Since feature level 41.
+    #[prost(uint64, tag = "3")]
+    pub shared_generation: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -158,9 +175,31 @@ impl NfsClientRow {
     }
 
     /// The row after a CREATE_SESSION. One that is repeated raises the generation again, since its first session is at another gateway.
-    pub fn with_session(&self, sequence: u32) -> Option<NfsClientRow> {
+    pub fn with_session(
+        &self,
+        BeginNfsSession { sequence, shared_generation, .. }: BeginNfsSession,
+    ) -> Option<NfsClientRow> {
         let generation = self.generation + 1;
-        let is_in_order = sequence == self.sequence.wrapping_add(1) || sequence == self.sequence && self.generation > 0;
-        is_in_order.then(|| NfsClientRow { sequence, generation, session_generation: generation, ..self.clone() })
+        let is_next = sequence == self.sequence.wrapping_add(1);
+        let is_shared = is_next && shared_generation != 0 && shared_generation == self.session_generation;
+        let session_generation = if is_shared { shared_generation } else { generation };
+        let is_in_order = is_next || sequence == self.sequence && self.generation > 0;
+        is_in_order.then(|| NfsClientRow { sequence, generation, session_generation, ..self.clone() })
+    }
+
+    /// Whether no former gateway can store opens for it any more.
+    pub fn is_settled(&self) -> bool {
+        self.settled_generation >= self.session_generation
+    }
+
+    pub fn level(&self) -> u64 {
+        let is_newer = self.principal.is_some() || self.has_reclaimed || self.settled_generation != 0;
+        if is_newer { level::NFS_OPENS } else { level::NFS4 }
+    }
+}
+
+impl BeginNfsSession {
+    pub fn level(&self) -> u64 {
+        if self.shared_generation == 0 { level::NFS4 } else { level::NFS_OPENS }
     }
 }

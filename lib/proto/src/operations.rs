@@ -22,7 +22,7 @@ use crate::tree::paths::{AskPath, ChangePath, PathChange};
 use crate::tree::query::{AskCheck, AskTree};
 use crate::{account, background, backup, bucket_snapshot, class, encryption, event, lifecycle, members, meta};
 use crate::{
-    damage, export, ledger, nfs, object_edits, operator_setting, remote, root_key, sealing, sign_in, site,
+    damage, export, ledger, nfs, nfs_opens, object_edits, operator_setting, remote, root_key, sealing, sign_in, site,
     snapshot_request, space, tenant, trash, version, volume,
 };
 
@@ -130,7 +130,7 @@ operations! {
         // Settings, versions and lifecycle. Lifecycle rules and released locks free space, so a full disk takes them.
         ConfigureBucket(bucket::ConfigureBucket) = 90 as body => level_of_settings(&body.settings), GATEWAY, ALWAYS,
             Bucket(body.bucket());
-        CopyObject(version::CopyObject) = 93 as body => level::S3_SETTINGS, GATEWAY, GROWS, Bucket(body.bucket());
+        CopyObject(version::CopyObject) = 93 as body => body.level(), GATEWAY, GROWS, Bucket(body.bucket());
         RenameObject(object_edits::RenameObject) = 210 as body => body.source.level(), GATEWAY, GROWS,
             Bucket(body.source.version.bucket());
         AppendObject(object_edits::AppendObject) = 211 as body => body.target.level(), GATEWAY, GROWS,
@@ -147,7 +147,7 @@ operations! {
         ReleaseName(sign_in::ReleaseName) = 233 => level::BOUND_NAMES, GATEWAY, ALWAYS, NoDataset;
         PutOperatorSetting(operator_setting::OperatorSetting) = 212 as body => body.level(), GATEWAY, ALWAYS, NoDataset;
         CountUsage(bucket::CountUsage) = 91 => level::S3_SETTINGS, LEADER, ALWAYS, NoDataset;
-        RunLifecycle(lifecycle::RunLifecycle) = 95 as body => level::S3_SETTINGS, LEADER, ALWAYS, Bucket(body.bucket());
+        RunLifecycle(lifecycle::RunLifecycle) = 95 as body => body.level(), LEADER, ALWAYS, Bucket(body.bucket());
         StoreClock(lifecycle::StoreClock) = 98 => level::S3_SETTINGS, LEADER, ALWAYS, NoDataset;
         NoteChecks(crate::periodic_check::ChecksRow) = 231 => level::BOUNDED_DAMAGE, LEADER, ALWAYS, NoDataset;
         // Snapshots of flat buckets, and clones of both kinds. A tree's snapshots are changed by `ManageTree`.
@@ -233,11 +233,14 @@ operations! {
         DropHour(ledger::NamedHour) = 194 => level::LEDGER, GATEWAY, ALWAYS, NoDataset;
 
         // Clients of NFS version 4.
-        RegisterNfsClient(nfs::NfsClientRow) = 200 => level::NFS4, GATEWAY, ALWAYS, NoDataset;
-        BeginNfsSession(nfs::BeginNfsSession) = 201 => level::NFS4, GATEWAY, ALWAYS, NoDataset;
+        RegisterNfsClient(nfs::NfsClientRow) = 200 as body => body.level(), GATEWAY, ALWAYS, NoDataset;
+        BeginNfsSession(nfs::BeginNfsSession) = 201 as body => body.level(), GATEWAY, ALWAYS, NoDataset;
         EndNfsClient(nfs::NamedNfsClient) = 202 => level::NFS4, GATEWAY, ALWAYS, NoDataset;
         ExpireNfsLocks(nfs::NamedNfsClient) = 203 => level::NFS4, LEADER, ALWAYS, NoDataset;
         RecountNfsLocks(nfs::RecountNfsLocks) = 204 => level::NFS4, LEADER, ALWAYS, NoDataset;
+        RecordNfsOpens(nfs_opens::RecordNfsOpens) = 205 => level::NFS_OPENS, GATEWAY, ALWAYS, NoDataset;
+        SettleNfsClient(nfs::NfsCaller) = 206 => level::NFS_OPENS, LEADER, ALWAYS, NoDataset;
+        ForgetNfsOpens(nfs_opens::ForgetNfsOpens) = 207 => level::NFS_OPENS, LEADER, ALWAYS, NoDataset;
 
         // Trees.
         ChangeTree(change::ChangeTree) = 80 as body

@@ -32,7 +32,7 @@ pub struct VersionRef {
     pub modified_ms: u64,
 }
 
-/// Makes an object that shares the blobs of another one in the same partition.
+/// Makes an object that shares the blobs of another one in the same partition, or a file that shares those of another in its tree.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct CopyObject {
     #[prost(uint64, tag = "1")]
@@ -45,6 +45,15 @@ pub struct CopyObject {
     pub source: VersionRef,
     #[prost(message, required, tag = "5")]
     pub conditions: Conditions,
+    /// The source's ETag if that is a file, which can change without its time. Since feature level 41.
+    #[prost(string, tag = "6")]
+    pub file_etag: String,
+}
+
+impl CopyObject {
+    pub(crate) fn level(&self) -> u64 {
+        if self.file_etag.is_empty() { crate::level::S3_SETTINGS } else { crate::level::SHARED_COLD_BYTES }
+    }
 }
 
 /// Tags, by name.

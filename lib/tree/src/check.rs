@@ -35,6 +35,10 @@ pub trait FrozenRows {
     fn scan(&self, prefix: &[u8], visit: &mut VisitRow<'_>) -> Result<()>;
     /// Whether a session has begun and not ended.
     fn is_session_alive(&self, session: u64) -> Result<bool>;
+    /// Whether an NFS client has stored an open of this file.
+    fn is_open_by_nfs(&self, _inode: u64) -> Result<bool> {
+        Ok(false)
+    }
     /// The row of a blob; an empty one if it does not exist.
     fn blob(&self, blob: u64) -> Result<BlobRow>;
 }
@@ -79,7 +83,8 @@ impl TreeCheck<'_> {
             let inode = decode::<OrphanRow>(value)?.inode;
             let is_queued = self.head.purged_orphan < number && number <= self.head.last_orphan;
             self.expect(is_queued, inode, "is an orphan that no purge will reach");
-            self.report.unheld_orphans += u64::from(number <= passed && !open.contains(&inode));
+            self.report.unheld_orphans +=
+                u64::from(number <= passed && !open.contains(&inode) && !rows.is_open_by_nfs(inode)?);
             match self.load(inode)? {
                 Some(orphan) => self.expect(orphan.parent == 0, inode, "has a name and is listed as an orphan"),
                 None => _ = self.half_purged.insert(inode),

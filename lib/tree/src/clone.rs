@@ -115,7 +115,7 @@ fn walk(
 /// as the source will.
 fn entry_of_nameless(inode: u64, row: &InodeRow) -> Option<KeyValue> {
     let attributes = row.node.as_ref().filter(|_| row.parent == 0 && inode != ROOT)?.attributes;
-    let orphan = OrphanRow { inode, kind: attributes.mode & mode::KIND, snapshot_bytes: 0 };
+    let orphan = OrphanRow { inode, kind: attributes.mode & mode::KIND, ..OrphanRow::default() };
     Some(match attributes.orphan {
         0 => (keys::of(keys::REMOVAL, &[inode]), store::encode(FIRST_TICK, &())),
         number => (keys::of(keys::ORPHAN, &[number]), store::encode(FIRST_TICK, &orphan)),

@@ -23,6 +23,14 @@ pub fn is_in_snapshot(inode: u64) -> bool {
     inode > NUMBER_MAX
 }
 
+/// The key of the row without which a file is gone: its own, or that of its snapshot.
+pub fn key_of_existence(file: u64) -> Vec<u8> {
+    match split(file) {
+        (LIVE, number) => keys::of(keys::INODE, &[number]),
+        (snapshot, _) => keys::of(keys::SNAPSHOT, &[snapshot.into()]),
+    }
+}
+
 /// The snapshot's number, and the inode's in the live tree.
 pub(crate) fn split(inode: u64) -> (u32, u64) {
     ((inode >> NUMBER_BITS) as u32, inode & NUMBER_MAX)
@@ -72,6 +80,10 @@ impl Inode {
     /// quota and its place in the tree.
     pub fn load_for_totals(tree: &Tree<'_>, inode: u64) -> Result<Inode> {
         Ok(Inode::fetch(tree, inode)?.ok_or(Errno::Stale)?)
+    }
+
+    pub fn try_load_for_totals(tree: &Tree<'_>, inode: u64) -> Result<Option<Inode>> {
+        Inode::fetch(tree, inode)
     }
 
     pub fn try_load(tree: &Tree<'_>, inode: u64) -> Result<Option<Inode>> {

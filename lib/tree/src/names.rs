@@ -103,7 +103,7 @@ pub(crate) fn create_unnamed(tree: &mut Tree<'_>, caller: &Caller, create: &Crea
     let mut inode = make(tree, caller, &directory.node, create)?;
     let number = inode.number();
     (inode.node.attributes.links, inode.node.is_linkable) = (0, true);
-    orphans::add(tree, inode)?;
+    orphans::add(tree, inode, 0)?;
     Inode::load(tree, number)
 }
 
@@ -200,7 +200,7 @@ pub(crate) fn empty_removed(tree: &mut Tree<'_>, mut budget: usize) -> Result<bo
         // The count of entries is reset, because after a restore it may include entries that the backup lacked.
         directory.node.directory.iter_mut().for_each(|own| own.entries = 0);
         tree.delete(&removal.key)?;
-        orphans::add(tree, directory)?;
+        orphans::add(tree, directory, 0)?;
     }
     Ok(!removals.is_empty())
 }
@@ -289,7 +289,7 @@ pub(crate) fn unlink(tree: &mut Tree<'_>, at: &Dentry, mut inode: Inode) -> Resu
     if inode.has_entries() {
         tree.put(&inode.key(keys::REMOVAL), &())?;
     } else if inode.node.attributes.links == 0 {
-        return orphans::add(tree, inode);
+        return orphans::add(tree, inode, at.parent);
     } else if inode.parent == 0 {
         // The file's usage was counted under the name that is being removed. From here on it is counted under another
         // of its hard links.

@@ -9,6 +9,7 @@ use proto::rows::{MetaRow, ObjectRow, Pair, RenameToken};
 use proto::tree::change::{Caller, Dentry, Rename, Run, Write};
 use proto::tree::errno::Errno;
 use proto::tree::rows::{DentryRow, PartsRow, Piece};
+use proto::version::SHARED_BLOBS_MAX;
 
 use crate::inode::{self, Inode, ROOT};
 use crate::rows::{Result, require};
@@ -88,6 +89,7 @@ pub fn put(tree: &mut Tree<'_>, key: &str, object: &ObjectRow, pieces: &[Piece])
     };
     file.node.attributes.size = content::end_of(0, object.size)?;
     pieces.iter().try_for_each(|piece| content::insert(tree, &mut file, piece))?;
+    file.node.hole_bytes = object.size.saturating_sub(file.node.attributes.stored_bytes);
     describe(tree, &mut file, &object.meta)?;
     if !object.parts.is_empty() {
         file.node.has_parts = true;
@@ -95,6 +97,20 @@ pub fn put(tree: &mut Tree<'_>, key: &str, object: &ObjectRow, pieces: &[Piece])
     }
     names::add_name(tree, &at, &mut file)?;
     usage::enforce_quotas(tree)
+}
+
+/// Like [`put`] with the pieces of the file `from`, whose blobs they share. Fails with EAGAIN unless that has this ETag and at most
+/// [`SHARED_BLOBS_MAX`] pieces. Returns the copy's row without a body.
+pub fn copy(tree: &mut Tree<'_>, from: &str, etag: &str, to: &str, mut meta: MetaRow) -> Result<ObjectRow> {
+    let (inode, source) = head(tree, from)?.filter(|(_, row)| row.meta.etag == etag).ok_or(Errno::WouldBlock)?;
+    let found = content::pieces_of(tree, inode, 0..source.size, SHARED_BLOBS_MAX + 1)?;
+    require(found.len() <= SHARED_BLOBS_MAX, Errno::WouldBlock)?;
+    let pieces = Vec::from_iter(found.into_iter().map(|piece| piece.row));
+    pieces.iter().filter(|piece| piece.blob != 0).try_for_each(|piece| tree.rows.share_blob(piece.blob))?;
+    // An ETag that is made of the source's number stands for no other file.
+    meta.etag = Inode::load(tree, inode)?.node.object.map(|object| object.etag).unwrap_or_default();
+    put(tree, to, &ObjectRow { meta, ..source }, &pieces)?;
+    Ok(head(tree, to)?.ok_or(Errno::Io)?.1)
 }
 
 /// Gives the file of a key the tags and the access control list of `meta`.

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use proto::tree::change::{Action, Caller, Change, Changed, Transition};
+use proto::level;
+use proto::tree::change::{Action, Caller, Change, Changed, SetAttributes, Transition};
 use proto::tree::errno::Errno;
 use proto::tree::mounts::MountsView;
 use proto::tree::query::{Question, TreeStatus, TreeView};
@@ -74,6 +75,17 @@ pub fn change(tree: &mut Tree<'_>, session: u64, caller: &Caller, change: &Chang
         }
         Change::NoteSaved(saved) => lost_and_found::note(tree, session, saved).map(nothing),
     }?;
+    let may_grow = matches!(
+        change,
+        Change::Write(_) | Change::Allocate(_) | Change::SetAttributes(SetAttributes { size: Some(_), .. })
+    );
+    if may_grow
+        && caller.nfs.is_some()
+        && changed.attributes.orphan != 0
+        && tree.rows.feature_level() >= level::NFS_OPENS
+    {
+        orphans::charge_growth(tree, changed.attributes.inode)?;
+    }
     // Quotas are not enforced for a queued change, because refusing it would lose all changes queued after it. Mounts
     // stop queuing when they are near a quota.
     if tree.queued.is_none() {
@@ -201,7 +213,11 @@ pub fn answer(tree: &Tree<'_>, caller: &Caller, question: &Question) -> Result<T
 /// Totals, snapshots and pending work.
 pub fn status(tree: &Tree<'_>) -> Result<TreeStatus> {
     let mounts = mounts::live(tree)?;
-    let open: BTreeSet<&u64> = mounts.values().flat_map(|mount| &mount.open_orphans).collect();
+    let mut open: BTreeSet<&u64> = mounts.values().flat_map(|mount| &mount.open_orphans).collect();
+    let orphans = orphans::poll(tree, 0)?.orphans;
+    for inode in &orphans {
+        open.extend(tree.rows.is_open_by_nfs(*inode)?.then_some(inode));
+    }
     // A kernel also holds the deleted directories above a file that is in use, so only files are counted.
     let mut open_orphans = 0;
     for inode in open {
@@ -213,7 +229,7 @@ pub fn status(tree: &Tree<'_>) -> Result<TreeStatus> {
         snapshots: snapshots::all(tree)?,
         requested: tree.head.requested.iter().filter(|one| !one.name.is_empty()).cloned().collect(),
         schedule: tree.head.schedule,
-        orphans: orphans::poll(tree, 0)?.orphans.len() as u64,
+        orphans: orphans.len() as u64,
         open_orphans,
         is_freeing: has_rows(keys::REMOVAL)? || snapshots::is_freeing(tree)?,
         hides_snapshots: tree.head.hides_snapshots,

@@ -3,24 +3,34 @@
 //! Opens are not recorded. Instead orphans are numbered, and each mount reports up to which number it has looked and which of
 //! those it has open; it never opens the others again. An orphan is purged once every live mount has passed it. A new mount
 //! starts at number 0, so it protects all orphans that still exist.
+//!
+//! The lasting opens of NFS clients are stored, because they outlive their gateway. An orphan that they keep counts against the quotas.
 
 use std::collections::BTreeSet;
 
 use proto::counter::StoredCounter;
+use proto::level;
+use proto::tree::errno::Errno;
 use proto::tree::query::Poll;
 use proto::tree::rows::{OrphanRow, Piece};
 use types::ids::Tick;
 
-use crate::inode::Inode;
-use crate::rows::Result;
+use crate::inode::{Inode, ROOT};
+use crate::rows::{Result, require};
 use crate::store::{LIVE, Tree, Version};
-use crate::{content, keys, mode, mounts, xattrs};
+use crate::{content, keys, mode, mounts, usage, xattrs};
 
 /// Orphans in one answer.
 const PAGE: usize = 10_000;
+/// The most orphans of one tree that NFS clients keep. Each purge has to pass them.
+const KEPT_MAX: usize = 4096;
 
-/// Saves an inode as an orphan.
-pub(crate) fn add(tree: &mut Tree<'_>, mut inode: Inode) -> Result<()> {
+/// Saves an inode as an orphan. `parent` is the directory of its last name, or 0.
+pub(crate) fn add(tree: &mut Tree<'_>, mut inode: Inode, parent: u64) -> Result<()> {
+    let may_count =
+        tree.rows.feature_level() >= level::NFS_OPENS && tree.head.has_quotas && mode::is_file(inode.mode());
+    let limited = if may_count { usage::limited_ancestors(tree, parent)? } else { Vec::new() };
+    let quota_directory = limited.first().map_or(0, Inode::number);
     tree.head.last_orphan += 1;
     inode.node.attributes.orphan = tree.head.last_orphan;
     inode.is_embedded = false;
@@ -28,7 +38,7 @@ pub(crate) fn add(tree: &mut Tree<'_>, mut inode: Inode) -> Result<()> {
     // until the purge finds the exact amount.
     let kept = if is_in_snapshot(tree, &inode)? { inode.node.attributes.stored_bytes } else { 0 };
     let snapshot_bytes = tree.hold_bytes(kept);
-    let row = OrphanRow { inode: inode.number(), kind: inode.mode() & mode::KIND, snapshot_bytes };
+    let row = OrphanRow { inode: inode.number(), kind: inode.mode() & mode::KIND, snapshot_bytes, quota_directory };
     tree.put(&keys::of(keys::ORPHAN, &[tree.head.last_orphan]), &row)?;
     inode.save(tree)
 }
@@ -60,10 +70,25 @@ pub(crate) fn purge(tree: &mut Tree<'_>, budget: usize) -> Result<bool> {
     let open: BTreeSet<u64> = mounts.into_values().flat_map(|mount| mount.open_orphans).collect();
     let mut left = budget;
     let mut is_oldest = true;
-    for orphan in page(tree, 0, budget + open.len())? {
-        let number = keys::number(&orphan.key, 0);
-        if number > passed || left == 0 {
+    let mut kept_count = 0;
+    let mut orphans = Vec::new().into_iter();
+    let mut number = 0;
+    while left > 0 {
+        if orphans.as_slice().is_empty() {
+            orphans = page(tree, number, left + open.len() + kept_count)?.into_iter();
+        }
+        let Some(orphan) = orphans.next() else { break };
+        number = keys::number(&orphan.key, 0);
+        if number > passed {
             break;
+        }
+        let is_kept =
+            kept_count < KEPT_MAX && mode::is_file(orphan.row.kind) && tree.rows.is_open_by_nfs(orphan.row.inode)?;
+        if is_kept && let Some(file) = Inode::try_load(tree, orphan.row.inode)? {
+            kept_count += 1;
+            is_oldest = false;
+            left -= usize::from(charge(tree, &file)?.has_changed);
+            continue;
         }
         if open.contains(&orphan.row.inode) {
             is_oldest = false;
@@ -86,6 +111,47 @@ pub(crate) fn purge(tree: &mut Tree<'_>, budget: usize) -> Result<bool> {
         }
     }
     Ok(left < budget)
+}
+
+/// For a change of an orphan's content by an NFS client. Fails if the file has grown beyond the quota of a directory.
+pub(crate) fn charge_growth(tree: &mut Tree<'_>, inode: u64) -> Result<()> {
+    let file = Inode::load(tree, inode)?;
+    let Charged { has_grown, limited, .. } = charge(tree, &file)?;
+    for directory in limited.iter().filter(|_| has_grown) {
+        let own = directory.node.directory.unwrap_or_default();
+        let used = (own.usage.bytes as u64).saturating_add(tree.rows.kept_bytes(directory.number())?);
+        require(used <= own.quota.bytes, Errno::Quota)?;
+    }
+    Ok(())
+}
+
+struct Charged {
+    has_grown: bool,
+    has_changed: bool,
+    /// The directories against whose quotas it counts.
+    limited: Vec<Inode>,
+}
+
+/// Counts an orphan with the largest size that it has had, until it is purged.
+fn charge(tree: &mut Tree<'_>, file: &Inode) -> Result<Charged> {
+    let key = keys::of(keys::ORPHAN, &[file.node.attributes.orphan]);
+    let mut row = tree.get::<OrphanRow>(LIVE, &key)?.ok_or(Errno::Io)?;
+    let size = file.node.attributes.size;
+    let has_grown = size > row.snapshot_bytes;
+    if has_grown {
+        let held = tree.hold_bytes(size - row.snapshot_bytes);
+        row.snapshot_bytes = tree.rows.raised(StoredCounter::SnapshotBytes, row.snapshot_bytes, held);
+        tree.put(&key, &row)?;
+    }
+    // If that directory has been removed, only the quota of the whole tree is left.
+    let is_named = row.quota_directory != 0
+        && Inode::try_load_for_totals(tree, row.quota_directory)?.is_some_and(|found| found.parent != 0);
+    let limited = usage::limited_ancestors(tree, if is_named { row.quota_directory } else { ROOT })?;
+    let mut has_changed = has_grown;
+    for directory in &limited {
+        has_changed |= tree.rows.set_kept_bytes(directory.number(), file.number(), size.max(row.snapshot_bytes))?;
+    }
+    Ok(Charged { has_grown, has_changed, limited })
 }
 
 /// Deletes an inode and up to `max` of its pieces, and returns how many those were. The inode goes first, so that a half-purged

@@ -6,7 +6,7 @@ use proto::meta::NewBody;
 use proto::refusal::Refusal;
 use proto::rows::{BlobRow, Versioning};
 use proto::tree::errno::Errno;
-use proto::tree::rows::Totals;
+use proto::tree::rows::{Piece, Totals};
 
 /// Why an operation did not happen.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -72,6 +72,18 @@ pub trait Rows {
     fn has_export(&self, _export: u64) -> Result<bool> {
         Ok(true)
     }
+    /// Whether an NFS client has stored an open of this file.
+    fn is_open_by_nfs(&self, _inode: u64) -> Result<bool> {
+        Ok(false)
+    }
+    /// The bytes of the deleted files that NFS clients keep, and that count against this directory's quota.
+    fn kept_bytes(&self, _directory: u64) -> Result<u64> {
+        Ok(0)
+    }
+    /// Sets one file's part of that, which ends when the file is purged. Returns whether it has changed.
+    fn set_kept_bytes(&mut self, _directory: u64, _inode: u64, _bytes: u64) -> Result<bool> {
+        Ok(false)
+    }
     /// The name under which a session was registered; empty once it is forgotten.
     fn session_name(&self, _session: u64) -> Result<String> {
         Ok(String::new())
@@ -88,6 +100,10 @@ pub trait Rows {
     /// Divides a blob into the bytes before a logical offset and the rest. Both halves keep their logical offsets.
     /// A blob that has several holders, or lies in a remote, stays whole and gets one more holder.
     fn split_blob(&mut self, blob: u64, offset: u64) -> Result<(u64, u64)>;
+    /// Makes a blob of the bytes of these pieces, each of which becomes a holder of it and releases its own. With `None` nothing has changed.
+    fn join_blobs(&mut self, _pieces: &[Piece]) -> Result<Option<u64>> {
+        Ok(None)
+    }
     /// Counts one more holder.
     fn share_blob(&mut self, blob: u64) -> Result<()>;
     /// Releases one reference to the blob of a piece. A blob may have thousands of extents, so the release may be deferred.

@@ -71,7 +71,9 @@ pub(crate) fn enforce_quotas(tree: &Tree<'_>) -> Result<()> {
     let inodes = |usage: Usage| usage.files + usage.directories;
     for (number, before) in &tree.charged {
         let now = Inode::load_for_totals(tree, *number)?.node.directory.unwrap_or_default();
-        require(fits(before.bytes, now.usage.bytes, now.quota.bytes), Errno::Quota)?;
+        let kept = if now.usage.bytes > before.bytes { tree.rows.kept_bytes(*number)? } else { 0 };
+        let with_kept = |bytes: i64| bytes.saturating_add_unsigned(kept);
+        require(fits(with_kept(before.bytes), with_kept(now.usage.bytes), now.quota.bytes), Errno::Quota)?;
         require(fits(inodes(*before), inodes(now.usage), now.quota.inodes), Errno::Quota)?;
     }
     owner_quota::enforce(tree)
@@ -86,12 +88,20 @@ pub(crate) fn quota_left(tree: &Tree<'_>, inode: &Inode) -> Result<Option<u64>> 
     if !tree.head.has_quotas {
         return Ok(of_owner);
     }
-    let directories = ancestors(tree, inode.parent)?.into_iter().filter_map(|inode| inode.node.directory);
-    let limited = directories.filter(|directory| directory.quota.bytes != 0);
-    Ok(limited
-        .map(|directory| directory.quota.bytes.saturating_sub(directory.usage.bytes as u64))
-        .chain(of_owner)
-        .min())
+    let mut left = Vec::from_iter(of_owner);
+    for directory in limited_ancestors(tree, inode.parent)? {
+        let own = directory.node.directory.unwrap_or_default();
+        let used = (own.usage.bytes as u64).saturating_add(tree.rows.kept_bytes(directory.number())?);
+        left.push(own.quota.bytes.saturating_sub(used));
+    }
+    Ok(left.into_iter().min())
+}
+
+/// Those of [`ancestors`] that have a quota of bytes.
+pub(crate) fn limited_ancestors(tree: &Tree<'_>, directory: u64) -> Result<Vec<Inode>> {
+    let mut all = ancestors(tree, directory)?;
+    all.retain(|inode| inode.node.directory.is_some_and(|own| own.quota.bytes != 0));
+    Ok(all)
 }
 
 /// A directory and all above it.

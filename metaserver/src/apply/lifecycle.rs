@@ -19,7 +19,7 @@ use super::context::{Applied, Env, Stop, refuse};
 use super::events::ObjectEvent;
 use super::remotes::version_status;
 use super::txn::Txn;
-use super::{imports, objects, references, tier_rows, uploads, versions};
+use super::{imports, objects, references, tier_rows, trees, uploads, versions};
 use crate::store::StoreFault;
 
 /// A bucket's rules at one moment.
@@ -131,9 +131,14 @@ pub(super) fn run(txn: &mut Txn<'_>, env: &Env, body: &RunLifecycle) -> Applied<
     for due in &body.file_blobs {
         tier_rows::place_blob(txn, &rules.cluster, env.partition, BlobId(due.blob), due.class)?;
     }
+    for due in &body.file_ranges {
+        for blob in trees::run(txn, env, bucket.id(), |tree| tree::transitions::join(tree, due))? {
+            tier_rows::place_blob(txn, &rules.cluster, env.partition, BlobId(blob), due.class)?;
+        }
+    }
     BucketRows::change(txn, env, &bucket, |rows| {
         let count = body.rows.iter().map(|place| act(rows, &rules, place).map(u64::from)).sum::<Result<u64, _>>()?;
-        Ok(Counted { count: count + body.file_blobs.len() as u64 })
+        Ok(Counted { count: count + (body.file_blobs.len() + body.file_ranges.len()) as u64 })
     })
 }
 

@@ -32,6 +32,7 @@ pub(crate) mod lifecycle;
 mod locks;
 pub(crate) mod losses;
 pub(crate) mod nfs_clients;
+pub(crate) mod nfs_opens;
 mod object_edits;
 mod objects;
 pub(crate) mod operator_settings;
@@ -374,6 +375,9 @@ fn dispatch(txn: &mut Txn<'_>, env: &Env, cluster: ClusterRow, body: &Body) -> A
         Body::EndNfsClient(body) => nfs_clients::end(txn, body)?.into(),
         Body::ExpireNfsLocks(body) => nfs_clients::expire_locks(txn, body)?.into(),
         Body::RecountNfsLocks(body) => nfs_clients::recount_locks(txn, body)?.into(),
+        Body::SettleNfsClient(body) => nfs_clients::settle(txn, body)?.into(),
+        Body::RecordNfsOpens(body) => nfs_opens::record(txn, body)?.into(),
+        Body::ForgetNfsOpens(body) => nfs_opens::forget(txn, body)?.into(),
         Body::NoteClaim(body) => volumes::note_claim(txn, env, body)?.into(),
         Body::SetQos(body) => volumes::set_qos(txn, env, body)?.into(),
         Body::RenameVolume(body) => volumes::rename(txn, env, body)?.into(),

@@ -36,15 +36,23 @@ pub(super) fn register(txn: &mut Txn<'_>, row: &NfsClientRow) -> Applied<Registe
     Ok(Registered { id: save_with_new_holder(txn, row.clone())? })
 }
 
-/// Returns the new generation.
+/// Returns the session generation.
 pub(super) fn begin_session(txn: &mut Txn<'_>, body: &BeginNfsSession) -> Applied<Registered> {
-    let Some(row) = numbered(txn, body.client)?.with_session(body.sequence) else {
+    let Some(row) = numbered(txn, body.client)?.with_session(*body) else {
         return refuse(Refusal::Replaced, "the client has begun a later session");
     };
     txn.put(key::client(row.id), &row);
-    Ok(Registered { id: row.generation })
+    Ok(Registered { id: row.session_generation })
 }
 
+pub(super) fn settle(txn: &mut Txn<'_>, settled: &NfsCaller) -> Applied {
+    let Some(row) = txn.get::<NfsClientRow>(&key::client(settled.client))? else { return Ok(()) };
+    let settled_generation = settled.generation.min(row.session_generation).max(row.settled_generation);
+    txn.put(key::client(row.id), &NfsClientRow { settled_generation, ..row });
+    Ok(())
+}
+
+/// Its opens end too.
 pub(super) fn expire_locks(txn: &mut Txn<'_>, named: &NamedNfsClient) -> Applied {
     let row = numbered(txn, named.id)?;
     txn.delete(key::holder(row.holder));
@@ -97,9 +105,7 @@ pub(super) fn recount_locks(txn: &mut Txn<'_>, body: &RecountNfsLocks) -> Applie
 
 /// Locks also end with their holder, their export, their file and its tree.
 pub(crate) fn live_lock_count(txn: &Txn<'_>, file: LockedFile) -> Result<u64, StoreFault> {
-    if txn.get_bytes(&key::holder(file.holder))?.is_none()
-        || file.export != 0 && txn.get_bytes(&keys::export(file.export))?.is_none()
-    {
+    if !is_alive(txn, file.holder, file.export)? {
         return Ok(0);
     }
     let stored = txn.get_bytes(&keys::tree_row(BucketId(file.bucket), &tree::locks::key_of(file.inode)))?;
@@ -111,6 +117,12 @@ pub(crate) fn live_lock_count(txn: &Txn<'_>, file: LockedFile) -> Result<u64, St
         .iter()
         .filter(|lock| (lock.session, lock.export) == (file.holder, file.export))
         .count() as u64)
+}
+
+/// Whether what a holder has taken through an export still counts. The export 0 stands for a plain name.
+pub(super) fn is_alive(txn: &Txn<'_>, holder: u64, export: u64) -> Result<bool, StoreFault> {
+    Ok(txn.get_bytes(&key::holder(holder))?.is_some()
+        && (export == 0 || txn.get_bytes(&keys::export(export))?.is_some()))
 }
 
 /// Returns the number of locks that the file's account has.
@@ -146,11 +158,11 @@ fn save_with_new_holder(txn: &mut Txn<'_>, row: NfsClientRow) -> Result<u64, Sto
     Ok(holder)
 }
 
-fn account_row(txn: &Txn<'_>, account: &str) -> Result<NfsAccountRow, StoreFault> {
+pub(super) fn account_row(txn: &Txn<'_>, account: &str) -> Result<NfsAccountRow, StoreFault> {
     Ok(txn.get(&key::account(account))?.unwrap_or_default())
 }
 
-fn save_account(txn: &mut Txn<'_>, account: &str, row: NfsAccountRow) {
+pub(super) fn save_account(txn: &mut Txn<'_>, account: &str, row: NfsAccountRow) {
     if row == NfsAccountRow::default() {
         txn.delete(key::account(account))
     } else {

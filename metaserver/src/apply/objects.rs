@@ -6,7 +6,9 @@ use proto::meta::{Conditions, DeleteObject, PutObject};
 use proto::outcome::ObjectDeleted;
 use proto::refusal::Refusal;
 use proto::rows::{BodyRow, BucketKind, BucketRow, MetaRow, ObjectRow, Versioning};
+use proto::tree::errno::Errno;
 use proto::version::{CopyObject, NULL, ObjectUpdate, SHARED_BLOBS_MAX, UpdateObject, VersionRef};
+use tree::store::Tree;
 use types::ids::BucketId;
 use types::names::KEY_LEN_MAX;
 
@@ -106,6 +108,14 @@ pub(super) fn put(txn: &mut Txn<'_>, env: &Env, body: &PutObject) -> Applied<Obj
 pub(super) fn copy(txn: &mut Txn<'_>, env: &Env, body: &CopyObject) -> Applied<ObjectRow> {
     let bucket = bucket_row(txn, env, body.bucket())?;
     let old = replaced_by_write(txn, env, body.bucket(), &body.key, &body.conditions)?;
+    if !body.file_etag.is_empty() && body.source.bucket == body.bucket {
+        let meta = locks::started(env, &bucket, &body.meta)?;
+        let copy = |tree: &mut Tree<'_>| tree::objects::copy(tree, &body.source.key, &body.file_etag, &body.key, meta);
+        return match trees::run(txn, env, bucket.id(), copy) {
+            Err(Stop::Refused { refusal: Refusal::Tree(Errno::WouldBlock), .. }) => Err(Refusal::Replaced.into()),
+            copied => copied.map(brief_outcome),
+        };
+    }
     bucket_row(txn, env, body.source.bucket())?;
     let source = unchanged(txn, &body.source)?.row;
     if bucket.kind() == BucketKind::Tree || source.body.blobs.len() > SHARED_BLOBS_MAX {

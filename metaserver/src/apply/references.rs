@@ -9,6 +9,7 @@ use proto::outcome::Counted;
 use proto::refusal::Refusal;
 use proto::rows::{BlobRef, BlobRow, BodyRow, ChunkState, ExtentRow};
 use proto::site::rows::ReceivedBytesRow;
+use proto::tree::rows::Piece;
 use types::ids::{BlobId, ChunkId};
 
 use super::chunks::{chunk_row, live_session, settle};
@@ -259,4 +260,39 @@ pub(super) fn split_blob(txn: &mut Txn<'_>, env: &Env, blob: BlobId, offset: u64
         txn.put(keys::blob(env.partition, half), &BlobRow { extents, origin, received_for, ..BlobRow::default() });
     }
     Ok(blobs)
+}
+
+/// Makes one blob of the local bytes of several pieces, in place of their blobs. It does nothing if some of the bytes are lost, which
+/// would keep the others from being moved.
+pub(super) fn join_blobs(txn: &mut Txn<'_>, env: &Env, pieces: &[Piece]) -> Result<Option<BlobId>, Stop> {
+    let mut extents = Vec::new();
+    let mut len = 0;
+    for piece in pieces {
+        let row: BlobRow = txn.get(&keys::blob(env.partition, BlobId(piece.blob)))?.unwrap_or_default();
+        for extent in row.extents.iter().filter_map(|extent| extent.slice(piece.in_blob())) {
+            if chunk_row(txn, extent.chunk)?.lost().overlaps(extent.offset..extent.offset + extent.len) {
+                return Ok(None);
+            }
+            extents.push(ExtentRow { logical: len, ..extent });
+            len += extent.len;
+        }
+    }
+    if pieces.len() < 2 || len != pieces.iter().map(|piece| piece.len).sum::<u64>() {
+        return Ok(None);
+    }
+    // The new references come first, so that no chunk is without one meanwhile.
+    let blob = BlobId(txn.next(env.partition, Counter::Blob)?);
+    for extent in &extents {
+        let chunk = ChunkId(extent.chunk);
+        let mut row = chunk_row(txn, extent.chunk)?;
+        row.live_bytes = txn.counters.raised(StoredCounter::ChunkBytes, row.live_bytes, extent.len);
+        txn.put(keys::chunk(chunk), &row);
+        txn.put_bytes(keys::reference(chunk, extent.offset, blob), Vec::new());
+    }
+    txn.put(
+        keys::blob(env.partition, blob),
+        &BlobRow { extents, shares: pieces.len() as u64 - 1, ..BlobRow::default() },
+    );
+    pieces.iter().try_for_each(|piece| release_blob(txn, env, BlobId(piece.blob)).map(drop))?;
+    Ok(Some(blob))
 }

@@ -5,9 +5,10 @@ use proto::bucket::UsageRow;
 use proto::counter::{Direction, StoredCounter};
 use proto::meta::NewBody;
 use proto::nfs::FIRST_HOLDER;
+use proto::nfs_opens::KeptFileRow;
 use proto::refusal::Refusal;
 use proto::rows::{BlobRow, BucketKind, SessionRow};
-use proto::tree::rows::Totals;
+use proto::tree::rows::{Piece, Totals};
 use proto::{keys, level};
 use tree::rows::{BucketState, KeyValue, OwnerQuota, Rows, TreeError};
 use tree::s3_rows;
@@ -19,7 +20,7 @@ use super::blob_queue::Releases;
 use super::chunks::live_session;
 use super::context::{Env, Stop};
 use super::txn::Txn;
-use super::{account_quotas, bucket_lookup, references, settings};
+use super::{account_quotas, bucket_lookup, nfs_opens, references, settings};
 use crate::store::StoreFault;
 
 pub(super) struct TreeRows<'a, 'store> {
@@ -90,6 +91,18 @@ impl Rows for TreeRows<'_, '_> {
         Ok(self.txn.get_bytes(&keys::export(export))?.is_some())
     }
 
+    fn is_open_by_nfs(&self, inode: u64) -> tree::rows::Result<bool> {
+        Ok(nfs_opens::is_open(self.txn, self.bucket, inode)?)
+    }
+
+    fn kept_bytes(&self, directory: u64) -> tree::rows::Result<u64> {
+        Ok(nfs_opens::kept_bytes(self.txn, self.bucket, directory)?)
+    }
+
+    fn set_kept_bytes(&mut self, directory: u64, inode: u64, bytes: u64) -> tree::rows::Result<bool> {
+        Ok(nfs_opens::set_kept(self.txn, KeptFileRow { bucket: self.bucket.0, directory, inode, bytes })?)
+    }
+
     fn session_name(&self, session: u64) -> tree::rows::Result<String> {
         if session >= FIRST_HOLDER {
             return Ok(String::from_utf8_lossy(&self.txn.get_bytes(&keys::nfs::holder(session))?.unwrap_or_default())
@@ -117,6 +130,10 @@ impl Rows for TreeRows<'_, '_> {
     fn split_blob(&mut self, blob: u64, offset: u64) -> tree::rows::Result<(u64, u64)> {
         let [left, right] = references::split_blob(self.txn, self.env, BlobId(blob), offset)?;
         Ok((left.0, right.0))
+    }
+
+    fn join_blobs(&mut self, pieces: &[Piece]) -> tree::rows::Result<Option<u64>> {
+        Ok(references::join_blobs(self.txn, self.env, pieces)?.map(|blob| blob.0))
     }
 
     fn share_blob(&mut self, blob: u64) -> tree::rows::Result<()> {

@@ -186,6 +186,7 @@ impl Context {
             Some(Body::ChangePath(body)) => body.bucket,
             Some(Body::MaintainTree(body)) => body.bucket,
             Some(Body::PutObject(body)) => body.bucket,
+            Some(Body::CopyObject(body)) => body.bucket,
             Some(Body::DeleteObject(body)) => body.bucket,
             Some(Body::CompleteUpload(body)) => body.bucket,
             Some(Body::RenameObject(body)) => body.source.version.bucket,

@@ -6,6 +6,7 @@
 use bytes::Bytes;
 use client::file::dirty::Position;
 use client::trees::Result;
+use proto::nfs_opens::FileOpens;
 use proto::tree::change::Transition;
 use proto::tree::errno::Errno;
 use proto::tree::query::TreeView;
@@ -19,6 +20,7 @@ pub(in crate::nfs) struct ReadData {
     pub data: Bytes,
     pub is_at_end: bool,
     pub attributes: Attributes,
+    pub opens: Option<Box<FileOpens>>,
 }
 
 impl ServedFile {
@@ -31,7 +33,7 @@ impl ServedFile {
     pub async fn read(&self, offset: u64, len: u32) -> Result<Option<ReadData>> {
         // Opened first, so that the attributes invalidate what was read ahead.
         let file = self.tree.open(self.id.inode).await?;
-        let attributes = self.current().await?;
+        let TreeView { attributes, opens, .. } = self.current_view().await?;
         // A client has to read a program in order to execute it.
         self.require_any(&attributes, &[access::READ, access::EXECUTE]).await?;
         let Attributes { version, changed, .. } = attributes;
@@ -41,12 +43,16 @@ impl ServedFile {
             return Ok(None);
         };
         let is_at_end = data.len() < len as usize || offset.saturating_add(data.len() as u64) >= attributes.size;
-        Ok(Some(ReadData { data, is_at_end, attributes }))
+        Ok(Some(ReadData { data, is_at_end, attributes, opens }))
     }
 
     pub async fn write(&self, offset: u64, data: &Bytes) -> Result<Option<Transition>> {
+        self.write_to(self.committed().await?.attributes, offset, data).await
+    }
+
+    /// `attributes` are the committed ones, from a moment ago.
+    pub async fn write_to(&self, attributes: Attributes, offset: u64, data: &Bytes) -> Result<Option<Transition>> {
         const STALE_RETRIES: u32 = 32;
-        let attributes = self.committed().await?.attributes;
         let mut retries = 0;
         self.require_any(&attributes, &[access::WRITE]).await?;
         if !data.is_empty() {

@@ -50,6 +50,8 @@ pub(super) struct ServedFile {
     pub key: Rc<HandleKey>,
     pub caller: Caller,
     pub id: FileId,
+    /// Its client has lately changed its gateway, so it may have opens of which nothing is known here.
+    pub is_unsettled: bool,
 }
 
 impl ServedFile {
@@ -82,13 +84,25 @@ impl ServedFile {
 
     /// The file's attributes after the writes that are under way.
     pub async fn current(&self) -> Result<Attributes> {
-        linked(self.tree.mount.attributes_for(&self.caller, self.id.inode).await?)
+        Ok(self.current_view().await?.attributes)
+    }
+
+    async fn current_view(&self) -> Result<TreeView> {
+        let was_held = self.tree.is_held(self.id.inode);
+        self.existing(self.tree.mount.view_for(&self.caller, self.id.inode).await?, was_held)
     }
 
     /// The file without the writes that are under way.
     pub async fn committed(&self) -> Result<TreeView> {
-        let view = self.ask(Question::Stat(AskInode { inode: self.id.inode })).await?;
-        linked(view.attributes).map(|_| view)
+        let was_held = self.tree.is_held(self.id.inode);
+        self.existing(self.ask(Question::Stat(AskInode { inode: self.id.inode })).await?, was_held)
+    }
+
+    /// For version 4, a file without a name exists while it is open. A hold may end during the query, so it is looked at before.
+    fn existing(&self, view: TreeView, was_held: bool) -> Result<TreeView> {
+        let is_kept =
+            view.opens.as_ref().is_some_and(|opens| opens.keeps_deleted_file || was_held || self.is_unsettled);
+        if is_kept { Ok(view) } else { linked(view.attributes).map(|_| view) }
     }
 
     /// An export that is gone is reported as that, and not as read-only.
@@ -126,7 +140,9 @@ impl ServedFile {
     pub async fn link(&self, at: Dentry) -> Result<Changed> {
         // Refuse to link a file that has no name. It may be a temporary file that the process that has it open is about
         // to link.
-        self.committed().await?;
+        if self.committed().await?.attributes.links == 0 {
+            return Err(Errno::NotFound);
+        }
         self.change(Change::Link(Link { inode: self.id.inode, at })).await
     }
 

@@ -2,6 +2,8 @@
 
 use bytes::Bytes;
 use nfs3_types::nfs3::{specdata3, stable_how};
+use nfs3_types::xdr_codec::Unpack;
+use proto::nfs_opens::{SHARE_READ, SHARE_WRITE, Shares};
 use proto::tree::rows::LockKind;
 use tree::mode;
 
@@ -13,18 +15,21 @@ use super::stateid::Stateid;
 use super::status::Status;
 use crate::nfs::convert;
 use crate::nfs::credentials::Credentials;
-use crate::nfs::request::{IO_LEN_MAX, TEXT_LEN_MAX};
+use crate::nfs::request::{IO_LEN_MAX, RECORD_LEN_MAX};
 use crate::nfs::xdr::Reader;
 
 const HANDLE_LEN_MAX: usize = 128;
 const OWNER_LEN_MAX: usize = 1024;
-const LIST_LEN_MAX: u32 = 256;
+/// Only the length of a record bounds lists and texts here. An operation refuses what is too long with its own status.
+const LIST_LEN_MAX: u32 = u32::MAX;
 
 #[derive(Debug)]
 pub enum Operation {
     Sequence(Sequence),
     Setup(Setup),
-    ReclaimComplete,
+    ReclaimComplete {
+        is_of_one_file_system: bool,
+    },
     TestStateids(Vec<Stateid>),
     FreeStateid(Stateid),
     PutRoot,
@@ -34,9 +39,7 @@ pub enum Operation {
     RestoreHandle,
     Lookup(Bytes),
     LookupParent,
-    SecurityFlavors {
-        name: Option<Bytes>,
-    },
+    SecurityFlavors(FlavorsOf),
     Access {
         wanted: u32,
     },
@@ -62,7 +65,10 @@ pub enum Operation {
     },
     Link(Bytes),
     Open(Open),
-    Downgrade(Stateid),
+    Downgrade {
+        stateid: Stateid,
+        shares: Shares,
+    },
     Close(Stateid),
     ReadLink,
     Read {
@@ -81,10 +87,12 @@ pub enum Operation {
         offset: u64,
         wants_hole: bool,
     },
-    Deallocate {
+    /// ALLOCATE, or DEALLOCATE if it punches.
+    Allocate {
         stateid: Stateid,
         offset: u64,
         len: u64,
+        punches: bool,
     },
     /// With a new owner, the stateid is that of an open.
     Lock {
@@ -121,11 +129,26 @@ pub struct Sequence {
 /// The operations that need no session.
 #[derive(Debug)]
 pub enum Setup {
-    ExchangeId { verifier: u64, owner: Bytes },
+    ExchangeId(Introduction),
     CreateSession { client: u64, sequence: u32, limits: ChannelLimits, callback_limits: ChannelLimits },
     BindConnection(SessionId),
     DestroySession(SessionId),
     DestroyClient(u64),
+}
+
+#[derive(Debug)]
+pub struct Introduction {
+    pub verifier: u64,
+    pub owner: Bytes,
+    /// It is about a client that has had a session, and must make no new one.
+    pub is_update: bool,
+}
+
+#[derive(Debug)]
+pub enum FlavorsOf {
+    Name(Bytes),
+    Current,
+    Parent,
 }
 
 /// Anything but a regular file, which OPEN makes.
@@ -140,8 +163,7 @@ pub struct NewNode {
 
 #[derive(Debug)]
 pub struct Open {
-    pub reads: bool,
-    pub writes: bool,
+    pub shares: Shares,
     pub owner: Bytes,
     pub creation: Option<Creation>,
     /// `None` opens the current file.
@@ -172,12 +194,17 @@ impl Operation {
             opcode::CREATE_SESSION => decode_create_session(reader)?,
             opcode::BIND_CONN_TO_SESSION => {
                 let session = SessionId::decode(reader)?;
-                let _direction_and_rdma = reader.array::<8>()?;
-                Operation::Setup(Setup::BindConnection(session))
+                let direction = reader.word()?;
+                let _wants_rdma = reader.word()?;
+                // The fore channel, alone or as one choice. There is no back channel.
+                match direction {
+                    1 | 3 => Operation::Setup(Setup::BindConnection(session)),
+                    _ => Operation::Refused(Status::INVAL),
+                }
             }
             opcode::DESTROY_SESSION => Operation::Setup(Setup::DestroySession(SessionId::decode(reader)?)),
             opcode::DESTROY_CLIENTID => Operation::Setup(Setup::DestroyClient(reader.fixed()?)),
-            opcode::RECLAIM_COMPLETE => reader.word().map(|_scope| Operation::ReclaimComplete)?,
+            opcode::RECLAIM_COMPLETE => Operation::ReclaimComplete { is_of_one_file_system: reader.fixed()? },
             opcode::TEST_STATEID => Operation::TestStateids(reader.list(LIST_LEN_MAX, Stateid::decode)?),
             opcode::FREE_STATEID => Operation::FreeStateid(Stateid::decode(reader)?),
             opcode::PUTROOTFH | opcode::PUTPUBFH => Operation::PutRoot,
@@ -187,8 +214,12 @@ impl Operation {
             opcode::RESTOREFH => Operation::RestoreHandle,
             opcode::LOOKUP => Operation::Lookup(text(reader)?),
             opcode::LOOKUPP => Operation::LookupParent,
-            opcode::SECINFO => Operation::SecurityFlavors { name: Some(text(reader)?) },
-            opcode::SECINFO_NO_NAME => reader.word().map(|_style| Operation::SecurityFlavors { name: None })?,
+            opcode::SECINFO => Operation::SecurityFlavors(FlavorsOf::Name(text(reader)?)),
+            opcode::SECINFO_NO_NAME => match reader.word()? {
+                0 => Operation::SecurityFlavors(FlavorsOf::Current),
+                1 => Operation::SecurityFlavors(FlavorsOf::Parent),
+                _ => Operation::Refused(Status::INVAL),
+            },
             opcode::ACCESS => Operation::Access { wanted: reader.word()? },
             opcode::GETATTR => Operation::GetAttributes(Bitmap::decode(reader)?),
             opcode::VERIFY | opcode::NVERIFY => Operation::Verify {
@@ -206,7 +237,9 @@ impl Operation {
             opcode::OPEN => decode_open(reader)?,
             opcode::OPEN_DOWNGRADE => {
                 let stateid = Stateid::decode(reader)?;
-                reader.array::<12>().map(|_sequence_and_shares| Operation::Downgrade(stateid))?
+                let _sequence = reader.word()?;
+                let downgrade = |shares| Operation::Downgrade { stateid, shares };
+                shares(reader.word()?, reader.word()?).map_or(Operation::Refused(Status::INVAL), downgrade)
             }
             opcode::CLOSE => Operation::Close(stateid_after_sequence(reader)?),
             opcode::READLINK => Operation::ReadLink,
@@ -220,7 +253,8 @@ impl Operation {
                 offset: reader.fixed()?,
                 wants_hole: reader.fixed()?,
             },
-            opcode::DEALLOCATE => Operation::Deallocate {
+            opcode::ALLOCATE | opcode::DEALLOCATE => Operation::Allocate {
+                punches: number == opcode::DEALLOCATE,
                 stateid: Stateid::decode(reader)?,
                 offset: reader.fixed()?,
                 len: reader.fixed()?,
@@ -235,7 +269,7 @@ impl Operation {
             opcode::SETXATTR => Operation::SetXattr {
                 must_exist: *[None, Some(false), Some(true)].get(reader.word()? as usize)?,
                 name: text(reader)?,
-                value: Some(reader.opaque(IO_LEN_MAX as usize)?),
+                value: Some(text(reader)?),
             },
             opcode::REMOVEXATTR => Operation::SetXattr { name: text(reader)?, value: None, must_exist: None },
             _ => Operation::Refused(Status::NOTSUPP),
@@ -252,7 +286,7 @@ impl Operation {
                 | Operation::Rename { .. }
                 | Operation::Link(_)
                 | Operation::Write { .. }
-                | Operation::Deallocate { .. }
+                | Operation::Allocate { .. }
                 | Operation::SetXattr { .. }
         )
     }
@@ -282,25 +316,42 @@ fn decode_sequence(reader: &mut Reader) -> Option<Operation> {
 }
 
 fn decode_exchange_id(reader: &mut Reader) -> Option<Operation> {
-    let setup = Setup::ExchangeId { verifier: reader.fixed()?, owner: reader.opaque(OWNER_LEN_MAX)? };
-    let _flags = reader.word()?;
+    const IS_UPDATE: u32 = 0x4000_0000;
+    // These offer migration, fencing, binding of stateids to users and the roles of pNFS. The server may do without all of them.
+    const OFFERS: u32 = 0x0007_0107;
+    let verifier = reader.fixed()?;
+    let owner = reader.opaque(OWNER_LEN_MAX)?;
+    let flags = reader.word()?;
     // The protection of a client's state needs Kerberos.
-    if reader.word()? != 0 {
+    if reader.word()? != 0 || flags & !(IS_UPDATE | OFFERS) != 0 {
         return Some(Operation::Refused(Status::INVAL));
     }
     let _implementation = reader.list(1, |reader| Some((text(reader)?, text(reader)?, reader.array::<12>()?)))?;
-    Some(Operation::Setup(setup))
+    Some(Operation::Setup(Setup::ExchangeId(Introduction { verifier, owner, is_update: flags & IS_UPDATE != 0 })))
 }
 
 fn decode_create_session(reader: &mut Reader) -> Option<Operation> {
+    // They ask for a persistent session, a back channel and RDMA, none of which is granted.
+    const KNOWN_FLAGS: u32 = 7;
     let client = reader.fixed()?;
     let sequence = reader.word()?;
-    let _flags = reader.word()?;
+    let flags = reader.word()?;
     let limits = ChannelLimits::decode(reader)?;
     let callback_limits = ChannelLimits::decode(reader)?;
     let _callback_program = reader.word()?;
-    let _callback_credentials = reader.list(LIST_LEN_MAX, |reader| Credentials::decode(reader.fixed()?, reader))?;
+    let _callback_credentials = reader.list(LIST_LEN_MAX, skip_callback_credentials)?;
+    if flags & !KNOWN_FLAGS != 0 {
+        return Some(Operation::Refused(Status::INVAL));
+    }
     Some(Operation::Setup(Setup::CreateSession { client, sequence, limits, callback_limits }))
+}
+
+fn skip_callback_credentials(reader: &mut Reader) -> Option<()> {
+    const RPCSEC_GSS: u32 = 6;
+    match reader.word()? {
+        RPCSEC_GSS => reader.word().and(text(reader)).and(text(reader)).map(drop),
+        flavor => Credentials::decode(Unpack::unpack(&mut &flavor.to_be_bytes()[..]).ok()?.0, reader).map(drop),
+    }
 }
 
 fn decode_list(reader: &mut Reader) -> Option<Operation> {
@@ -313,7 +364,10 @@ fn decode_write(reader: &mut Reader) -> Option<Operation> {
     let stateid = Stateid::decode(reader)?;
     let offset = reader.fixed()?;
     let _stability = reader.fixed::<stable_how>()?;
-    Some(Operation::Write { stateid, offset, data: reader.opaque(IO_LEN_MAX as usize)? })
+    // A server may write less than it was sent.
+    let mut data = text(reader)?;
+    data.truncate(IO_LEN_MAX as usize);
+    Some(Operation::Write { stateid, offset, data })
 }
 
 fn decode_create(reader: &mut Reader) -> Option<Operation> {
@@ -339,21 +393,25 @@ fn decode_open(reader: &mut Reader) -> Option<Operation> {
     const RECLAIM: u32 = 1;
     const BY_HANDLE: u32 = 4;
     let _sequence = reader.word()?;
-    // The higher bits ask for delegations, which are never granted.
-    let access = reader.word()? & 0xff;
-    let denied = reader.word()?;
+    let Some(shares) = shares(reader.word()?, reader.word()?) else { return Some(Operation::Refused(Status::INVAL)) };
     let owner = state_owner(reader)?;
     let creation = if reader.fixed()? { Some(decode_creation(reader)?) } else { None };
     let name = match reader.word()? {
-        // A share denial could not bind the other protocols (RFC 8881, section 18.16.3).
-        _ if denied != 0 || !(1..=3).contains(&access) => return Some(Operation::Refused(Status::INVAL)),
         BY_NAME => Some(text(reader)?),
         BY_HANDLE if creation.is_none() => None,
         BY_HANDLE => return Some(Operation::Refused(Status::INVAL)),
         RECLAIM => return Some(Operation::Refused(Status::NO_GRACE)),
         _ => return Some(Operation::Refused(Status::NOTSUPP)),
     };
-    Some(Operation::Open(Open { reads: access & 1 != 0, writes: access & 2 != 0, owner, creation, name }))
+    Some(Operation::Open(Open { shares, owner, creation, name }))
+}
+
+/// `None` if the bits mean nothing.
+fn shares(access: u32, denied: u32) -> Option<Shares> {
+    const BOTH: u32 = SHARE_READ | SHARE_WRITE;
+    // The higher bits ask for delegations, which are never granted.
+    let access = access & 0xff;
+    ((1..=BOTH).contains(&access) && denied <= BOTH).then_some(Shares { access, denied })
 }
 
 fn decode_creation(reader: &mut Reader) -> Option<Creation> {
@@ -409,7 +467,7 @@ fn state_owner(reader: &mut Reader) -> Option<Bytes> {
 }
 
 fn text(reader: &mut Reader) -> Option<Bytes> {
-    reader.opaque(TEXT_LEN_MAX)
+    reader.opaque(RECORD_LEN_MAX)
 }
 
 fn io_len(reader: &mut Reader) -> Option<u32> {

@@ -2,7 +2,7 @@
 
 use crate::nfs::xdr::{Reader, Writer};
 
-const WORDS_MAX: u32 = 8;
+const WORDS_MAX: u32 = 1024;
 
 macro_rules! supported_attributes {
     ($($name:ident = $number:literal,)*) => {

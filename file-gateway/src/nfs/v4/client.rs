@@ -7,14 +7,32 @@ use platform::clock::Instant;
 use proto::nfs::NfsClientRow;
 use tokio::sync::Mutex;
 
-use super::session::Session;
+use super::session::{Session, SessionId};
+
+/// A client that asks for more begins anew, with a single session.
+const SESSIONS_MAX: usize = 16;
+
+/// Whether a client has sent RECLAIM_COMPLETE.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reclaim {
+    Pending,
+    /// It may have sent it to another gateway.
+    Unknown,
+    Complete,
+}
 
 pub(in crate::nfs) struct Client {
     /// The newest state that the leader has told. Until the client uses an export, this is the only copy.
     row: RefCell<Rc<NfsClientRow>>,
-    session: RefCell<Option<Rc<Session>>>,
-    /// The client that this one was before its machine restarted.
-    pub(super) predecessor: Cell<Option<u64>>,
+    /// Each with the sequence number of its CREATE_SESSION.
+    sessions: RefCell<Vec<(u32, Rc<Session>)>>,
+    /// The last session generation that has begun at this gateway.
+    pub(super) own_generation: Cell<u64>,
+    /// See [`Session::arrival`].
+    pub(super) arrival: Cell<u64>,
+    pub(super) reclaim: Cell<Reclaim>,
+    /// The clients that this one was before its machine restarted.
+    pub(super) predecessors: RefCell<Vec<u64>>,
     pub(super) heard_at: Cell<Instant>,
     /// When the last report was sent that the leader has answered.
     pub(super) renewed_at: Cell<Instant>,
@@ -26,9 +44,16 @@ pub(in crate::nfs) struct Client {
 impl Client {
     pub(super) fn new(row: NfsClientRow, now: Instant) -> Client {
         Client {
+            reclaim: Cell::new(match row.holder {
+                0 => Reclaim::Pending,
+                _ if row.has_reclaimed => Reclaim::Complete,
+                _ => Reclaim::Unknown,
+            }),
             row: RefCell::new(Rc::new(row)),
-            session: RefCell::default(),
-            predecessor: Cell::default(),
+            sessions: RefCell::default(),
+            own_generation: Cell::new(0),
+            arrival: Cell::new(0),
+            predecessors: RefCell::default(),
             heard_at: Cell::new(now),
             renewed_at: Cell::new(now),
             told_expiry_count: Cell::new(0),
@@ -51,21 +76,49 @@ impl Client {
         }
     }
 
-    /// Its session at this gateway, unless it is known to have begun a later one.
-    pub(super) fn session(&self) -> Option<Rc<Session>> {
-        self.session.borrow().clone().filter(|session| session.generation == self.row().session_generation)
+    /// A session at this gateway, unless the client is known to have begun one elsewhere since.
+    pub(super) fn session(&self, id: SessionId) -> Option<Rc<Session>> {
+        self.find_session(|_, session| session.id == id)
     }
 
-    pub(super) fn begin_session(&self, session: Rc<Session>) {
-        self.session.replace(Some(session));
+    /// The session that its last CREATE_SESSION has made, if that had this sequence number.
+    pub(super) fn repeated_session(&self, sequence: u32) -> Option<Rc<Session>> {
+        self.find_session(|own, _| own == sequence && own == self.row().sequence)
     }
 
-    pub(super) fn end_session(&self) {
-        self.session.take();
+    pub(super) fn has_session(&self) -> bool {
+        self.find_session(|_, _| true).is_some()
+    }
+
+    pub(super) fn has_room_beside_a_session(&self) -> bool {
+        self.has_session() && self.sessions.borrow().len() < SESSIONS_MAX
+    }
+
+    pub(super) fn begin_session(&self, sequence: u32, session: Rc<Session>) {
+        self.own_generation.set(session.generation);
+        let mut sessions = self.sessions.borrow_mut();
+        sessions.retain(|(_, other)| other.generation == session.generation);
+        sessions.push((sequence, session));
+    }
+
+    pub(super) fn end_session(&self, id: SessionId) {
+        self.sessions.borrow_mut().retain(|(_, session)| session.id != id);
+    }
+
+    pub(super) fn end_all_sessions(&self) {
+        self.sessions.take();
+    }
+
+    fn find_session(&self, test: impl Fn(u32, &Session) -> bool) -> Option<Rc<Session>> {
+        let generation = self.row().session_generation;
+        let sessions = self.sessions.borrow();
+        let found =
+            sessions.iter().find(|(sequence, session)| session.generation == generation && test(*sequence, session));
+        found.map(|(_, session)| Rc::clone(session))
     }
 
     /// A client that waits for a reply need not send anything.
     pub(super) fn needs_renewal(&self) -> bool {
-        self.heard_at.get() >= self.renewed_at.get() || self.session().is_some_and(|session| session.is_busy())
+        self.heard_at.get() >= self.renewed_at.get() || self.find_session(|_, session| session.is_busy()).is_some()
     }
 }

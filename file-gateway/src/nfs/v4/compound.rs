@@ -6,10 +6,9 @@ use super::arguments::{Operation, Sequence};
 use super::opcode;
 use super::session::OPERATIONS_MAX;
 use super::status::Status;
-use crate::nfs::request::{IO_LEN_MAX, TEXT_LEN_MAX};
+use crate::nfs::request::{IO_LEN_MAX, RECORD_LEN_MAX, TEXT_LEN_MAX};
 use crate::nfs::xdr::Reader;
 
-const TAG_LEN_MAX: usize = 256;
 pub(super) const XATTR_LEN_MAX: usize = 64 << 10;
 /// Covers two handles with their names, but not the data of a large write.
 const COMPARED_LEN: usize = 1024;
@@ -18,31 +17,33 @@ const COMPARED_LEN: usize = 1024;
 pub struct Compound {
     pub tag: Bytes,
     pub minor_version: u32,
-    /// Each with its number. There are none if the minor version is not served.
+    /// Each with its number. There are none if the minor version is not served, and only the first two if no session allows so many.
     pub operations: Vec<(u32, Operation)>,
-    /// It announces more operations than any session allows, and so ends its connection.
-    pub is_too_long: bool,
+    pub announced_count: u32,
+    /// Of the whole call, with the headers of RPC.
+    pub record_len: usize,
     /// The encoded operations after the first, by which a retransmission is recognised.
     pub(super) compared: Bytes,
 }
 
 impl Compound {
-    pub(in crate::nfs) fn decode(reader: &mut Reader) -> Option<Compound> {
-        let tag = reader.opaque(TAG_LEN_MAX)?;
+    pub(in crate::nfs) fn decode(reader: &mut Reader, record_len: usize) -> Option<Compound> {
+        let tag = reader.opaque(RECORD_LEN_MAX)?;
         let minor_version = reader.word()?;
         let count = reader.word()?;
         let mut compound = Compound {
             tag,
             minor_version,
             operations: Vec::new(),
-            is_too_long: count > OPERATIONS_MAX,
+            announced_count: count,
+            record_len,
             compared: Bytes::new(),
         };
-        if compound.is_too_long || !compound.has_served_version() {
+        if !compound.has_served_version() || count > OPERATIONS_MAX && reader.0.is_empty() {
             return Some(compound);
         }
         let highest = if minor_version == 1 { opcode::RECLAIM_COMPLETE } else { opcode::REMOVEXATTR };
-        for index in 0..count {
+        for index in 0..if count > OPERATIONS_MAX { 2 } else { count } {
             if index == 1 {
                 compound.compared = reader.0.slice(..reader.0.len().min(COMPARED_LEN));
             }
@@ -57,6 +58,10 @@ impl Compound {
             }
         }
         Some(compound)
+    }
+
+    pub fn is_impossible(&self) -> bool {
+        self.announced_count > OPERATIONS_MAX && self.announced_count as usize > self.record_len / 4
     }
 
     pub(super) fn has_served_version(&self) -> bool {

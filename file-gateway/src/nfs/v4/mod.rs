@@ -1,4 +1,4 @@
-//! NFS 4.1 (RFC 8881), with SEEK and DEALLOCATE of 4.2 (RFC 7862), its umask (RFC 8275) and its extended attributes (RFC 8276).
+//! NFS 4.1 (RFC 8881), with SEEK, ALLOCATE and DEALLOCATE of 4.2 (RFC 7862), its umask (RFC 8275) and its extended attributes (RFC 8276).
 //!
 //! ```text
 //! compound, arguments -> service ----> operations -> served_file
@@ -7,7 +7,7 @@
 //!                        clients -> the clients' rows in the metadata
 //! ```
 //!
-//! All gateways are one server. Clients and locks are rows, and only sessions are in memory. Every query and command names the
+//! All gateways are one server. Clients, locks and lasting opens are rows, and only sessions are in memory. Every query and command names the
 //! generation of its client, which each new session raises, so a gateway that the client has left can change nothing
 //! (docs/decisions/nfs4.md).
 
@@ -19,6 +19,7 @@ pub(super) mod clients;
 pub mod compound;
 pub mod new_attributes;
 pub mod opcode;
+pub(super) mod open_recorder;
 mod operations;
 mod recent_opens;
 mod reply;

@@ -39,6 +39,7 @@ pub const SEQUENCE: u32 = 53;
 pub const TEST_STATEID: u32 = 55;
 pub const DESTROY_CLIENTID: u32 = 57;
 pub const RECLAIM_COMPLETE: u32 = 58;
+pub const ALLOCATE: u32 = 59;
 pub const DEALLOCATE: u32 = 62;
 pub const SEEK: u32 = 69;
 pub const GETXATTR: u32 = 72;

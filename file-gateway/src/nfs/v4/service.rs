@@ -15,11 +15,11 @@ use super::client::Client;
 use super::clients::Clients;
 use super::compound::Compound;
 use super::opcode;
-use super::operations::{Execution, Server};
+use super::open_recorder::OpenRecorder;
+use super::operations::{Execution, ReplyLimit, Server};
 use super::recent_opens::RecentOpens;
 use super::reply::Reply;
 use super::session::KEPT_REPLY_LEN_MAX;
-use super::stateid::Stateid;
 use super::status::{Result, Status, require};
 use crate::nfs::admission::Admission;
 use crate::nfs::handles::FileId;
@@ -37,7 +37,12 @@ pub(in crate::nfs) struct CompoundService {
 }
 
 impl CompoundService {
-    pub fn new(platform: &Platform, admission: Rc<Admission>, clients: Rc<Clients>) -> CompoundService {
+    pub fn new(
+        platform: &Platform,
+        admission: Rc<Admission>,
+        clients: Rc<Clients>,
+        recorder: Rc<OpenRecorder>,
+    ) -> CompoundService {
         // The gateways that accept each other's handles are one server.
         let digest = sha256(&admission.key.encode(FileId { bucket: BucketId(0), inode: 0 }));
         let name = format!("bixi-{}", hex_encode(&digest[..16]));
@@ -49,6 +54,8 @@ impl CompoundService {
                 admission,
                 clients,
                 opens,
+                recorder,
+                instance: platform.random().next_u64(),
                 lock_waiters: FairBudget::new(LOCK_WAITERS_MAX),
             },
             kept_replies: FairBudget::new(KEPT_REPLIES_BYTES),
@@ -66,6 +73,9 @@ impl CompoundService {
         let status = if compound.has_served_version() { Status::OK } else { Status::MINOR_VERS_MISMATCH };
         let reply = || Reply::new(&compound.tag, status);
         match &compound.operations[..] {
+            _ if status == Status::OK && str::from_utf8(&compound.tag).is_err() => {
+                Reply::new(&compound.tag, Status::INVAL).finish()
+            }
             [] => reply().finish(),
             [(number, Operation::Sequence(sequence)), ..] => {
                 let results = self.run_in_session(peer, caller, *sequence, &compound, metered).await;
@@ -73,7 +83,7 @@ impl CompoundService {
             }
             [(number, Operation::Setup(setup))] => {
                 let mut reply = reply();
-                let result = self.server.set_up(&peer.origin, setup, reply.begin(*number)).await;
+                let result = self.server.set_up(peer, caller.uid, setup, reply.begin(*number)).await;
                 reply.end(result);
                 reply.finish()
             }
@@ -93,8 +103,10 @@ impl CompoundService {
         metered: &mut MeteredCall,
     ) -> Result<Bytes> {
         let clients = &self.server.clients;
-        let (client, session) = clients.session(&peer.origin, sequence.session)?;
-        require(compound.operations.len() <= session.limits.operations as usize, Status::TOO_MANY_OPS)?;
+        let (client, session) = clients.session_or_fence(&peer.origin, sequence.session).await?;
+        peer.bind_session(session.id.nonce);
+        require(compound.record_len <= session.limits.request_len as usize, Status::REQ_TOO_BIG)?;
+        require(compound.announced_count <= session.limits.operations, Status::TOO_MANY_OPS)?;
         let mut slot = session.slot(sequence.slot).await?;
         clients.renew_if_overdue(&client).await;
         // The generation is taken together with this check, so that the call cannot borrow that of a later session.
@@ -104,8 +116,11 @@ impl CompoundService {
         let highest_slot = session.limits.slots - 1;
         session.id.encode(reply.begin(opcode::SEQUENCE)).word(sequence.number).word(sequence.slot);
         // Linux tests all of its locks each time that it sees the flag, so it is sent once.
-        let has_news = client.told_expiry_count.replace(row.expiry_count) < row.expiry_count;
+        let has_news = client.told_expiry_count.get() < row.expiry_count;
         reply.out.word(highest_slot).word(highest_slot).word(if has_news { SOME_LOCKS_HAVE_EXPIRED } else { 0 });
+        let reply_limit = ReplyLimit::new(session.limits, sequence.wants_reply_kept);
+        reply_limit.room(&reply.out)?;
+        client.told_expiry_count.set(row.expiry_count);
         let operations = &compound.operations[1..];
         if !slot.advance(sequence.number, sha256(&compound.compared).as_slice().get_u64() ^ u64::from(caller.uid))? {
             return Ok(match (&slot.reply, operations.first()) {
@@ -126,7 +141,7 @@ impl CompoundService {
             metered,
             current: None,
             saved: None,
-            stateid: Stateid::INVALID,
+            reply_limit,
         };
         execution.run_all(operations, &mut reply).await?;
         let results = reply.finish();

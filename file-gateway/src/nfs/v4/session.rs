@@ -13,29 +13,33 @@ use crate::nfs::xdr::{Reader, Writer};
 pub const OPERATIONS_MAX: u32 = 16;
 pub(super) const KEPT_REPLY_LEN_MAX: u32 = 4096;
 const SLOTS_MAX: u32 = 32;
-const MESSAGE_LEN_MIN: u32 = 512;
+/// No call with its SEQUENCE is shorter, and no reply.
+const MESSAGE_LEN_MIN: u32 = 88;
 /// Half of the slots may wait for locks.
 const WAITERS_DIVISOR: usize = 2;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct SessionId {
     pub client: u64,
+    /// Its upper half has the session generation, and the rest is random.
     pub nonce: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub struct ChannelLimits {
-    request_len: u32,
+    pub(super) request_len: u32,
     pub(super) reply_len: u32,
-    kept_reply_len: u32,
+    pub(super) kept_reply_len: u32,
     pub(super) operations: u32,
     pub(super) slots: u32,
 }
 
 pub(super) struct Session {
     pub id: SessionId,
-    /// The generation that the client got with this session.
+    /// The client's session generation, which its other sessions at this gateway share.
     pub generation: u64,
+    /// The generation since which the client has used no other gateway.
+    pub arrival: u64,
     pub limits: ChannelLimits,
     slots: Vec<Mutex<Slot>>,
     lock_waiters: Rc<()>,
@@ -50,6 +54,14 @@ pub(super) struct Slot {
 }
 
 impl SessionId {
+    pub(super) fn new(client: u64, generation: u64, random: u32) -> SessionId {
+        SessionId { client, nonce: generation << 32 | u64::from(random) }
+    }
+
+    pub(super) fn is_of_generation(self, generation: u64) -> bool {
+        self.nonce >> 32 == generation & u64::from(u32::MAX)
+    }
+
     pub(super) fn decode(reader: &mut Reader) -> Option<SessionId> {
         Some(SessionId { client: reader.fixed()?, nonce: reader.fixed()? })
     }
@@ -79,15 +91,16 @@ impl ChannelLimits {
     }
 
     pub(super) fn is_usable(self) -> bool {
-        self.request_len.min(self.reply_len) >= MESSAGE_LEN_MIN && self.operations > 1 && self.slots > 0
+        self.request_len.min(self.reply_len) >= MESSAGE_LEN_MIN && self.operations > 0 && self.slots > 0
     }
 }
 
 impl Session {
-    pub fn new(id: SessionId, generation: u64, limits: ChannelLimits) -> Session {
+    pub fn new(id: SessionId, generation: u64, arrival: u64, limits: ChannelLimits) -> Session {
         Session {
             id,
             generation,
+            arrival,
             limits,
             slots: (0..limits.slots).map(|_| Mutex::default()).collect(),
             lock_waiters: Rc::default(),

@@ -48,8 +48,9 @@ impl Stateid {
     pub(super) const CURRENT: Stateid = Stateid { sequence: 1, other: [0; 12] };
     pub(super) const INVALID: Stateid = Stateid { sequence: u32::MAX, other: [0; 12] };
     /// For reads and writes without an open.
-    pub(super) const ANONYMOUS: [Stateid; 2] =
-        [Stateid { sequence: 0, other: [0; 12] }, Stateid { sequence: u32::MAX, other: [0xff; 12] }];
+    pub(super) const ANONYMOUS: [Stateid; 2] = [Stateid { sequence: 0, other: [0; 12] }, Stateid::PASSES_DENIALS];
+    /// A read with it ignores share denials.
+    pub(super) const PASSES_DENIALS: Stateid = Stateid { sequence: u32::MAX, other: [0xff; 12] };
 
     pub(super) fn of_open(client: u64, owner: StateOwner, epoch: u16) -> Stateid {
         Stateid::new(client, StateKind::Open, owner, epoch)

@@ -11,6 +11,7 @@ pub struct Status(pub u32);
 
 impl Status {
     pub const OK: Status = Status(0);
+    pub const PERM: Status = Status(1);
     pub const NOENT: Status = Status(2);
     pub const XDEV: Status = Status(18);
     pub const NOTDIR: Status = Status(20);
@@ -27,6 +28,10 @@ impl Status {
     pub const SAME: Status = Status(10_009);
     pub const DENIED: Status = Status(10_010);
     pub const EXPIRED: Status = Status(10_011);
+    pub const LOCKED: Status = Status(10_012);
+    pub const GRACE: Status = Status(10_013);
+    pub const SHARE_DENIED: Status = Status(10_015);
+    pub const CLID_INUSE: Status = Status(10_017);
     pub const NOFILEHANDLE: Status = Status(10_020);
     pub const MINOR_VERS_MISMATCH: Status = Status(10_021);
     pub const STALE_CLIENTID: Status = Status(10_022);
@@ -44,15 +49,20 @@ impl Status {
     pub const OP_ILLEGAL: Status = Status(10_044);
     pub const BADSESSION: Status = Status(10_052);
     pub const BADSLOT: Status = Status(10_053);
+    pub const COMPLETE_ALREADY: Status = Status(10_054);
+    pub const CONN_NOT_BOUND_TO_SESSION: Status = Status(10_055);
     pub const SEQ_MISORDERED: Status = Status(10_063);
     pub const SEQUENCE_POS: Status = Status(10_064);
+    pub const REQ_TOO_BIG: Status = Status(10_065);
     pub const REP_TOO_BIG: Status = Status(10_066);
+    pub const REP_TOO_BIG_TO_CACHE: Status = Status(10_067);
     pub const RETRY_UNCACHED_REP: Status = Status(10_068);
     pub const TOO_MANY_OPS: Status = Status(10_070);
     pub const OP_NOT_IN_SESSION: Status = Status(10_071);
     pub const CLIENTID_BUSY: Status = Status(10_074);
     pub const SEQ_FALSE_RETRY: Status = Status(10_076);
     pub const NOT_ONLY_OP: Status = Status(10_081);
+    pub const WRONG_TYPE: Status = Status(10_083);
     pub const NOXATTR: Status = Status(10_095);
     pub const XATTR2BIG: Status = Status(10_096);
 }

@@ -6,8 +6,8 @@ use super::buffers::{Sink, Source};
 use crate::error::CodecError;
 use crate::{
     Encodable, account, ask, backup, bucket, bucket_copy, bucket_snapshot, disk, encryption, event, export, ledger,
-    lifecycle, lock, migration, nfs, operations, operator_setting, outcome, plans, remote, rows, sealing, service,
-    site, trash, tree, volume, volume_index,
+    lifecycle, lock, migration, nfs, nfs_opens, operations, operator_setting, outcome, plans, remote, rows, sealing,
+    service, site, trash, tree, volume, volume_index,
 };
 
 macro_rules! encodable {
@@ -65,6 +65,8 @@ encodable! {
     nfs::LockedFileRow,
     nfs::NfsAccountRow,
     nfs::NfsClientRow,
+    nfs_opens::KeptFileRow,
+    nfs_opens::NfsOpenRow,
     operator_setting::OperatorSetting,
     crate::sign_in::NameRow,
     event::EventShareRow,

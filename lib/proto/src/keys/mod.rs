@@ -84,6 +84,9 @@
 //! | NFS state of an account | `4a 02` account | NfsAccountRow |
 //! | file with NFS locks | `4a 03` holder u64, export u64, bucket u64, inode u64 | LockedFileRow |
 //! | last holder of NFS locks | `4a 04` | CounterRow |
+//! | open of an NFS client | `4a 05` bucket u64, inode u64, holder u64, export u64, owner u64 | NfsOpenRow |
+//! | open that denies something | `4a 06`, and the same | NfsOpenRow |
+//! | deleted file below a quota | `4a 07` bucket u64, directory u64, inode u64 | KeptFileRow |
 //! | name of a person who has signed in | `4c` name | NameRow |
 //! | applied | `f0` | applied index, term, configuration (the store's own) |
 //!

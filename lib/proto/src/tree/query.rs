@@ -209,6 +209,9 @@ pub struct TreeView {
     /// The files whose reserved locks the mount has to give back.
     #[prost(uint64, repeated, tag = "19")]
     pub recalled_inodes: Vec<u64>,
+    /// Present for the `stat` of a file by a client of NFS version 4.
+    #[prost(message, optional, boxed, tag = "20")]
+    pub opens: Option<Box<crate::nfs_opens::FileOpens>>,
 }
 
 impl TreeView {

@@ -268,9 +268,13 @@ pub struct OrphanRow {
     /// The file type bits of its mode.
     #[prost(uint32, tag = "2")]
     pub kind: u32,
-    /// An estimate of the bytes that snapshots may keep of this orphan. The purge replaces it by the exact amount.
+    /// An estimate of the bytes that snapshots may keep of this orphan. The purge replaces it by the exact amount. It is at least the
+    /// size of a file that an NFS client keeps.
     #[prost(uint64, tag = "3")]
     pub snapshot_bytes: u64,
+    /// The nearest directory with a quota above the last name of a file, if there was one. Since feature level 41.
+    #[prost(uint64, tag = "4")]
+    pub quota_directory: u64,
 }
 
 /// Lists a replaced row that a snapshot sees.

@@ -75,12 +75,14 @@ impl LifecycleScan {
             return Ok(false);
         }
         let mut file_blobs = Vec::new();
+        let mut file_ranges = Vec::new();
         // The files of a tree follow its uploads.
         if row.kind() == BucketKind::Tree && (scan.position.is_empty() || scan.position.starts_with(&files)) {
             let from = if scan.position.is_empty() { files } else { scan.position.to_vec() };
             let due = due_files(context, bucket, &rules, from[keys::TREE_PREFIX_LEN..].to_vec()).await?;
-            if due.blobs.is_empty() || may_move_files(context) {
+            if due.blobs.is_empty() && due.ranges.is_empty() || may_move_files(context) {
                 file_blobs.extend(due.blobs);
+                file_ranges = due.ranges;
                 scan.position = due.next.map(|next| keys::tree_row(bucket, &next).into()).unwrap_or_default();
             } else if scan.position.is_empty() {
                 scan.position = from.into();
@@ -92,8 +94,15 @@ impl LifecycleScan {
             }
         }
         let has_more = !scan.position.is_empty();
-        let command =
-            RunLifecycle { bucket: bucket.0, generation: row.generation, day_ms, rows: page.rows, scan, file_blobs };
+        let command = RunLifecycle {
+            bucket: bucket.0,
+            generation: row.generation,
+            day_ms,
+            rows: page.rows,
+            scan,
+            file_blobs,
+            file_ranges,
+        };
         self.actions += context.propose_in(bucket, Body::RunLifecycle(command)).await?.read::<Counted>().count;
         self.transitions.extend(&row.owner, page.transitions);
         yield_to_clients(context, began).await;
@@ -159,8 +168,9 @@ async fn due_files(
     }
     // A file has only a time of the wall clock, which its users may set. A move destroys nothing, so that is good enough.
     let time = LifecycleTime { clock_ms: context.cautious_unix_ms().await?, ..rules.time };
+    let may_join = context.level() >= level::SHARED_COLD_BYTES;
     let read = move |state: &dyn FrozenState| {
-        Ok(trees::inspect(state, bucket, 0, |tree| tree::transitions::page(tree, &lifecycle, &time, &from)))
+        Ok(trees::inspect(state, bucket, 0, |tree| tree::transitions::page(tree, &lifecycle, &time, &from, may_join)))
     };
     Ok(context.replica.store().read_page_in_background(&context.platform, read).await??)
 }

@@ -1,11 +1,17 @@
-//! Ends the locks of NFS clients that no gateway reports, and later the clients themselves.
+//! Ends the locks and opens of NFS clients that no gateway reports, and later the clients themselves. It also settles clients that have
+//! changed their gateway.
 
-use proto::nfs::{LEASE, LockedFileRow, NamedNfsClient, NfsClientRow, PAGE, REMEMBERED, RecountNfsLocks};
+use std::collections::BTreeMap;
+
+use platform::clock::Instant;
+use proto::nfs::{LEASE, LockedFileRow, NamedNfsClient, NfsCaller, NfsClientRow, PAGE, REMEMBERED, RecountNfsLocks};
+use proto::nfs_opens::{ForgetNfsOpens, KeptFileRow, NfsOpenRow, SETTLING};
 use proto::operations::Body;
 use proto::{keys, level};
 
 use super::periodic::{Periodic, RunsOn};
 use crate::apply::nfs_clients::live_lock_count;
+use crate::apply::nfs_opens;
 use crate::apply::txn::{Row, Txn};
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
@@ -14,12 +20,21 @@ use crate::store::StoreFault;
 /// The row of one file's locks can be large.
 const FILES_AT_ONCE: usize = 128;
 
-/// Each round looks at one page of clients and one of locked files.
+/// Each round looks at one page of each table.
 #[derive(Default)]
 pub(super) struct NfsExpiry {
     next_client: Vec<u8>,
     next_file: Vec<u8>,
+    next_open: Vec<u8>,
+    next_kept_file: Vec<u8>,
+    /// By client: a session generation in which it is not settled, and since when that is known.
+    unsettled: BTreeMap<u64, Unsettled>,
     expired_count: u64,
+}
+
+struct Unsettled {
+    generation: u64,
+    since: Instant,
 }
 
 impl Periodic for NfsExpiry {
@@ -35,7 +50,8 @@ impl Periodic for NfsExpiry {
             return Ok(());
         }
         self.expire_clients(context).await?;
-        self.recount_locks(context).await
+        self.recount_locks(context).await?;
+        self.forget_opens(context).await
     }
 }
 
@@ -55,9 +71,38 @@ impl NfsExpiry {
                 tracing::info!(client = row.owner.origin.address, "an NFS client is silent, and its locks end");
                 context.propose_own(Body::ExpireNfsLocks(NamedNfsClient { id: row.id })).await?;
                 self.expired_count += 1;
+            } else if !row.is_settled() && context.level() >= level::NFS_OPENS {
+                self.unsettled.entry(row.id).or_insert(Unsettled { generation: row.session_generation, since: now });
             }
         }
+        let due = self.unsettled.extract_if(.., |_, unsettled| now >= unsettled.since + SETTLING);
+        for (client, Unsettled { generation, .. }) in Vec::from_iter(due) {
+            context.propose_own(Body::SettleNfsClient(NfsCaller { client, generation })).await?;
+        }
         context.liveness.borrow_mut().forget_holders(2 * REMEMBERED, now);
+        Ok(())
+    }
+
+    async fn forget_opens(&mut self, context: &Context) -> Result<(), MetaServerError> {
+        let from_open = self.next_open.clone();
+        let from_file = self.next_kept_file.clone();
+        let find_ended = move |txn: &Txn<'_>| {
+            let (opens, next_open) = page::<NfsOpenRow>(txn, &keys::nfs::OPENS, &from_open, PAGE)?;
+            let (files, next_file) = page::<KeptFileRow>(txn, &keys::nfs::KEPT_FILES, &from_file, PAGE)?;
+            let mut ended = ForgetNfsOpens::default();
+            for row in opens {
+                ended.opens.extend(nfs_opens::has_ended(txn, &row)?.then_some(row.open.key));
+            }
+            for file in files {
+                ended.kept_files.extend(nfs_opens::is_purged(txn, &file)?.then_some(file));
+            }
+            Ok((ended, next_open, next_file))
+        };
+        let ended;
+        (ended, self.next_open, self.next_kept_file) = context.read_tables(find_ended).await?;
+        if ended != ForgetNfsOpens::default() {
+            context.propose_own(Body::ForgetNfsOpens(ended)).await?;
+        }
         Ok(())
     }
 

@@ -192,6 +192,10 @@ impl FrozenRows for FrozenTree<'_> {
         Ok(self.row::<SessionRow>(&keys::session(Partition(0), SessionId(session)))?.is_some_and(|row| !row.ended))
     }
 
+    fn is_open_by_nfs(&self, inode: u64) -> tree::rows::Result<bool> {
+        Ok(crate::apply::nfs_opens::is_open(&crate::apply::txn::Txn::new(self.state), self.bucket, inode)?)
+    }
+
     fn blob(&self, blob: u64) -> tree::rows::Result<BlobRow> {
         Ok(self.row::<BlobRow>(&keys::blob(keys::partition_of(self.bucket), BlobId(blob)))?.unwrap_or_default())
     }

@@ -12,9 +12,9 @@ use tree::rows::{Result, TreeError};
 use tree::{operations, subtree};
 
 use super::lookups;
-use crate::apply::export_rows;
 use crate::apply::trees::{inspect, inspect_in};
 use crate::apply::txn::Txn;
+use crate::apply::{export_rows, nfs_opens};
 use crate::store::FrozenState;
 
 /// An answer, and the units on which it depends.
@@ -75,13 +75,18 @@ fn of_mount(txn: &mut Txn<'_>, ask: &AskTree, now_ms: u64) -> Result<TreeAnswer>
         }
     });
     let has_remote_spans = |map: &FileMap| map.spans.iter().any(|span| span.remote.is_some());
-    let answer = match answer {
+    let mut answer = match answer {
         Ok(view) if !ask.takes_remote_spans && view.map.as_ref().is_some_and(has_remote_spans) => {
             TreeView::failed(Errno::Io)
         }
         Err(TreeError::Errno(errno)) => TreeView::failed(errno),
         answer => answer?,
     };
+    if let (Some(caller), Some(Question::Stat(_))) = (ask.caller.nfs, &ask.question)
+        && tree::mode::is_file(answer.attributes.mode)
+    {
+        answer.opens = Some(Box::new(nfs_opens::of_file(txn, ask.bucket(), &answer.attributes, caller.client)?));
+    }
     let extents = answer.map.iter().flat_map(|map| &map.spans).flat_map(|span| &span.extents);
     let chunks = lookups::chunks(txn, extents.map(|extent| extent.chunk).collect::<BTreeSet<u64>>())?;
     Ok(TreeAnswer { tree: Some(Box::new(answer)), chunks })

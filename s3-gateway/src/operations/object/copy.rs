@@ -54,13 +54,18 @@ pub async fn object(call: &mut Call) -> S3Result<Reply> {
         let copy = ResultingObject { key: key.as_str(), meta: &meta, made_by: WriteKind::Copy };
         let bucket = Box::pin(resulting::authorize(call, &bucket, copy)).await?;
         let stored_kind = info.meta.checksums.keys().find_map(|kind| ChecksumKind::by_name(kind));
-        // The ETag and checksum of a copy cover it whole, unlike those of an object in parts or with appends.
-        let keeps_digests = info.parts.is_empty() && info.blob_count <= 1 && wanted_kind.or(stored_kind) == stored_kind;
+        // The ETag and checksum of a copy cover it whole, unlike those of an object in parts or with appends. That is not worth
+        // fetching cold bytes.
+        let is_whole = info.parts.is_empty() && info.blob_count <= 1;
+        let keeps_digests = (is_whole || objects.is_cold(info).await?) && wanted_kind.or(stored_kind) == stored_kind;
         // Bytes in another class may lie in a remote, and one account's rules must not decide where another's bytes lie.
         let may_share = may_share && (source.bucket.owner == bucket.owner || meta.storage_class.is_empty());
         let can_share = may_share && keeps_digests && objects.can_share(info, &bucket, &meta.storage_class).await?;
         let made = if can_share && encryption::share_key(call, &bucket, info, &mut meta).await? {
             Received { etag: info.meta.etag.clone(), checksums: info.meta.checksums.clone() }.store_in(&mut meta);
+            if !is_whole {
+                meta.checksum_type.clone_from(&info.meta.checksum_type);
+            }
             objects.put_shared(&bucket, &key, info, meta, &conditions).await
         } else {
             let mut writer = objects.class_writer(&bucket, &meta.storage_class).await?;

@@ -36,7 +36,10 @@ impl Story {
             | InjectedBug::FormerControllerIgnored
             | InjectedBug::HandOverWithoutReplay => Some(Story::Multipath),
             InjectedBug::ExportWritesNotAwaited | InjectedBug::ExportEndsWithEpoch => Some(Story::Fencing),
-            InjectedBug::NfsGenerationUnchecked => Some(Story::SharedFiles),
+            InjectedBug::NfsGenerationUnchecked
+            | InjectedBug::NfsLeftSessionShared
+            | InjectedBug::NfsOpenFilePurged
+            | InjectedBug::NfsClosedOpenStored => Some(Story::SharedFiles),
             _ => None,
         }
     }

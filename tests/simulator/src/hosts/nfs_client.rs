@@ -1,5 +1,6 @@
 //! A client of NFS 4.1 with one call at a time. If a reply is late, it takes the address for moved, and sends the call to another node.
-//! Its old connections stay open, so the first copy may still run.
+//! Its old connections stay open, so the first copy may still run. The network holds some calls back for seconds, and the address may move
+//! back before the client has a new session.
 
 use std::io;
 use std::rc::Rc;
@@ -22,6 +23,7 @@ const STATEID_LEN: usize = 16;
 const WHOLE_FILE: [u32; 4] = [0, 0, u32::MAX, u32::MAX];
 const EXCLUSIVE: u32 = 2;
 const EXCLUSIVE_WAITING: u32 = 4;
+const LAST_FRAGMENT: u32 = 1 << 31;
 
 pub struct NfsClient {
     site: Rc<Site>,
@@ -29,6 +31,7 @@ pub struct NfsClient {
     /// How long it waits for a reply.
     patience: Duration,
     node: &'static str,
+    former_node: &'static str,
     stream: Option<Stream>,
     old_streams: Vec<Stream>,
     /// Its id, and the sequence number of its next CREATE_SESSION.
@@ -46,11 +49,13 @@ pub struct OpenFile {
 impl NfsClient {
     pub fn new(site: &Rc<Site>, name: String) -> NfsClient {
         let patience = site.draw.millis(400, 4000);
+        let node = site.draw.pick::<&str>(&NODES);
         NfsClient {
             site: Rc::clone(site),
             name,
             patience,
-            node: site.draw.pick::<&str>(&NODES),
+            node,
+            former_node: node,
             stream: None,
             old_streams: Vec::new(),
             identity: None,
@@ -64,7 +69,6 @@ impl NfsClient {
 
     /// Opens a file in the root of an export for reading and writing, and makes it if it is missing.
     pub async fn open(&mut self, export: &str, name: &str) -> Result<OpenFile> {
-        let lookup = |name: &str| [words(&[opcode::LOOKUP]), opaque(name.as_bytes())].concat();
         let root = words(&[opcode::PUTROOTFH]);
         let open = [
             words(&[opcode::OPEN, 0, 3, 0, 0, 0]),
@@ -73,9 +77,30 @@ impl NfsClient {
             opaque(name.as_bytes()),
         ]
         .concat();
-        let stateid = self.call(&[root.clone(), lookup(export), open]).await?.slice(..STATEID_LEN);
+        let stateid = loop {
+            match self.call(&[root.clone(), lookup(export), open.clone()]).await {
+                Err(Status::GRACE) => _ = self.call(&[words(&[opcode::RECLAIM_COMPLETE, 0])]).await,
+                opened => break opened?.slice(..STATEID_LEN),
+            }
+        };
         let handle = self.call(&[root, lookup(export), lookup(name), words(&[opcode::GETFH])]).await?.slice(4..);
         Ok(OpenFile { handle, stateid })
+    }
+
+    /// A call that is repeated may find its own work done.
+    pub async fn close(&mut self, file: OpenFile) -> Result<()> {
+        match self.call_on(&file, [&words(&[opcode::CLOSE, 0])[..], &file.stateid].concat()).await {
+            Ok(_) | Err(Status::BAD_STATEID | Status::STALE) => Ok(()),
+            Err(status) => Err(status),
+        }
+    }
+
+    pub async fn remove(&mut self, export: &str, name: &str) -> Result<()> {
+        let remove = [words(&[opcode::REMOVE]), opaque(name.as_bytes())].concat();
+        match self.call(&[words(&[opcode::PUTROOTFH]), lookup(export), remove]).await {
+            Ok(_) | Err(Status::NOENT) => Ok(()),
+            Err(status) => Err(status),
+        }
     }
 
     pub async fn lock(&mut self, file: &OpenFile) -> Result<OpenFile> {
@@ -133,7 +158,12 @@ impl NfsClient {
             }
             match status {
                 Status::OK => return Ok(results.slice(SEQUENCE_RESULT_LEN + operations.len() * RESULT_HEADER_LEN..)),
-                Status::BADSESSION => self.session = None,
+                Status::BADSESSION => {
+                    self.session = None;
+                    if self.site.draw.chance(0.3) {
+                        self.move_to(self.former_node);
+                    }
+                }
                 Status::DELAY => self.pause().await,
                 _ => return Err(status),
             }
@@ -178,28 +208,48 @@ impl NfsClient {
         let record =
             [words(&[1, 0, 2, 100_003, 4, 1]), as_root, words(&[0, 1, operations.len() as u32]), operations.concat()]
                 .concat();
+        let record = [words(&[LAST_FRAGMENT | record.len() as u32]), record].concat();
         let clock = self.site.driver.clock().clone();
+        if self.site.draw.chance(0.02) {
+            self.send_late(record.clone());
+        }
         loop {
             if let Ok(Ok(reply)) =
                 clock.timeout(self.patience * *self.site.draw.pick(&[1, 1, 1, 10]), self.send(&record)).await
             {
                 return (Status(reply.clone().get_u32()), reply.slice(COMPOUND_HEADER_LEN..));
             }
-            self.old_streams.extend(self.stream.take());
-            self.node = self.site.draw.pick::<&str>(&NODES);
+            self.move_to(self.site.draw.pick::<&str>(&NODES));
             self.pause().await;
         }
     }
 
+    /// The record reaches the present node after the client has gone on, most likely with another.
+    fn send_late(&mut self, record: Vec<u8>) {
+        let Some(mut stream) = self.stream.take() else { return };
+        let site = Rc::clone(&self.site);
+        self.site.driver.tasks().spawn(async move {
+            site.sleep(site.draw.millis(100, 5000)).await;
+            if stream.write_all(&record).await.is_ok() {
+                let _ = stream.read_u32().await;
+            }
+        });
+        self.move_to(self.site.draw.pick::<&str>(&NODES));
+    }
+
+    fn move_to(&mut self, node: &'static str) {
+        self.old_streams.extend(self.stream.take());
+        self.former_node = std::mem::replace(&mut self.node, node);
+    }
+
     async fn send(&mut self, record: &[u8]) -> io::Result<Bytes> {
-        const LAST_FRAGMENT: u32 = 1 << 31;
         let stream = match &mut self.stream {
             Some(stream) => stream,
             none => none.insert(
                 self.site.driver.net().connect(&format!("{}:{NFS_PORT}", self.node)).await.map_err(io::Error::other)?,
             ),
         };
-        stream.write_all(&[&words(&[LAST_FRAGMENT | record.len() as u32]), record].concat()).await?;
+        stream.write_all(record).await?;
         let mut reply = vec![0; (stream.read_u32().await? & !LAST_FRAGMENT) as usize];
         stream.read_exact(&mut reply).await?;
         Ok(Bytes::from(reply).slice(RPC_REPLY_HEADER_LEN..))
@@ -208,6 +258,10 @@ impl NfsClient {
     async fn pause(&self) {
         self.site.sleep(self.site.draw.millis(1, 100)).await;
     }
+}
+
+fn lookup(name: &str) -> Vec<u8> {
+    [words(&[opcode::LOOKUP]), opaque(name.as_bytes())].concat()
 }
 
 fn words(words: &[u32]) -> Vec<u8> {

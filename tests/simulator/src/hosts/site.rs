@@ -12,17 +12,19 @@ use block_gateway::registry::Registry;
 use block_gateway::{nbd, nvme};
 use client::exports::ExportClient;
 use client::meta::MetaClient;
+use client::trees::TreeClient;
 use client::volume;
 use file_gateway::nfs::config::{Config, PlainNames};
 use file_gateway::nfs::handles::HandleKey;
 use node::membership::heartbeat::Heartbeat;
 use platform::Platform;
 use platform::stop::Stop;
+use proto::ask;
 use proto::export::{CreateExport, DirectoryTarget, ExportRow, Squash, Target, VolumeTarget};
 use proto::operations::Body;
 use proto::rows::{BucketKind, DiskRow};
 use proto::verdict::{SickParts, Sickness, Verdict};
-use types::ids::Partition;
+use types::ids::{BucketId, Partition};
 use types::names::BucketName;
 use types::redundancy::Redundancy;
 
@@ -46,7 +48,8 @@ pub struct Site {
     pub meta: MetaClient,
     pub draw: Draw,
     stops: RefCell<BTreeMap<&'static str, Stop>>,
-    serves_nfs: Cell<bool>,
+    /// What the nodes serve by NFS.
+    tree: Cell<Option<BucketId>>,
     slow_nodes: Rc<RefCell<BTreeSet<String>>>,
 }
 
@@ -93,7 +96,7 @@ impl Site {
             draw: Draw::new(seed),
             stops: RefCell::default(),
             slow_nodes: Rc::default(),
-            serves_nfs: Cell::new(false),
+            tree: Cell::new(None),
         });
         for (store, name) in (1..).zip(NODES) {
             // Nodes find each other by their disks.
@@ -134,7 +137,7 @@ impl Site {
             platform.clock().sleep(Duration::from_millis(50)).await;
             registries.close(Duration::from_secs(8)).await;
         });
-        if self.serves_nfs.get() {
+        if self.tree.get().is_some() {
             self.start_nfs(name);
         }
         self.sleep(Duration::from_millis(10)).await;
@@ -142,15 +145,23 @@ impl Site {
 
     /// Makes a tree, which all nodes serve by NFS from now on. Returns the secret name of its export.
     pub async fn serve_tree(&self) -> String {
-        self.serves_nfs.set(true);
         NODES.into_iter().for_each(|name| self.start_nfs(name));
         let objects = layers(&self.cluster, &self.driver, "operator", &self.cluster.row(), 0).objects;
         let name = BucketName::new("shared").expect("a valid name");
         objects.create_bucket_of_kind(&name, "root", BucketKind::Tree).await.expect("a tree");
         let bucket = objects.bucket(&name).await.expect("its row").id.0;
+        self.tree.set(Some(BucketId(bucket)));
         let target =
             DirectoryTarget { bucket, inode: tree::inode::ROOT, squash: Squash::None.into(), takes_any_port: true };
         self.export_of(bucket, Target::Directory(target)).await.1
+    }
+
+    /// How many deleted files the tree has, and the bytes that their account is charged for them.
+    pub async fn deleted_files(&self) -> (u64, u64) {
+        let bucket = self.tree.get().expect("a tree is served");
+        let tree = TreeClient::new(self.meta.clone(), bucket, Duration::from_secs(60));
+        let accounts = self.meta.query(ask::Usage).await.expect("a leader").account_storage;
+        (tree.status().await.expect("a leader").orphans, accounts.iter().map(|account| account.snapshot_bytes).sum())
     }
 
     fn start_nfs(&self, name: &'static str) {

@@ -13,6 +13,10 @@ pub mod index;
 #[cfg(test)]
 mod moves;
 #[cfg(test)]
+mod nfs_opens;
+#[cfg(test)]
+mod nfs_sessions;
+#[cfg(test)]
 mod outages;
 #[cfg(test)]
 mod reclaim;

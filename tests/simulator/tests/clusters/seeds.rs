@@ -76,6 +76,13 @@ fn nfs_clients_count_under_a_lock_only_because_of_their_generations() {
     assert!(reports.iter().all(|report| report.operations > 100 && report.faults > 0));
     assert_eq!(reports[1].trace_hash, run(1, &options).trace_hash);
     is_found(InjectedBug::NfsGenerationUnchecked, 20);
+    is_found(InjectedBug::NfsLeftSessionShared, 100);
+}
+
+#[test]
+fn injected_bugs_of_deleted_files_that_nfs_clients_have_open_are_found() {
+    is_found(InjectedBug::NfsOpenFilePurged, 20);
+    is_found(InjectedBug::NfsClosedOpenStored, 100);
 }
 
 #[test]

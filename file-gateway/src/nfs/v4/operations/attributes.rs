@@ -27,7 +27,8 @@ impl Execution<'_> {
     }
 
     pub(super) async fn verify(&mut self, expected: &EncodedAttributes, wants_same: bool) -> Result<()> {
-        require(expected.given.without(Bitmap::SUPPORTED).is_empty(), Status::ATTRNOTSUPP)?;
+        require(expected.given.without(Bitmap::supported_by(self.minor_version)).is_empty(), Status::ATTRNOTSUPP)?;
+        require(expected.given.within(Bitmap::of(&[Attribute::RdattrError])).is_empty(), Status::INVAL)?;
         let is_same = self.describe(expected.given).await?.values(expected.given) == expected.values;
         require(is_same == wants_same, if is_same { Status::SAME } else { Status::NOT_SAME })
     }
@@ -40,7 +41,7 @@ impl Execution<'_> {
     ) -> Result<()> {
         require(new.given.within(Bitmap::of(&[Attribute::ModeUmask])).is_empty(), Status::INVAL)?;
         let set = new.parse()?.set;
-        let file = if set.size.is_some() { self.file_under(stateid)? } else { self.file()? };
+        let file = if set.size.is_some() { self.file_to_write(stateid).await?.0 } else { self.file()? };
         // The tree would let any caller change the ctime by setting nothing.
         if !new.given.is_empty() {
             self.note_attributes(Some(file.set_attributes(set).await?.attributes));

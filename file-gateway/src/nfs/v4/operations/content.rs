@@ -1,7 +1,8 @@
-//! READLINK, READ, WRITE, COMMIT, SEEK and DEALLOCATE.
+//! READLINK, READ, WRITE, COMMIT, SEEK, ALLOCATE and DEALLOCATE.
 
 use bytes::Bytes;
 use nfs3_types::nfs3::stable_how;
+use proto::nfs_opens::SHARE_READ;
 use proto::tree::change::Allocate;
 use tree::access;
 
@@ -12,8 +13,6 @@ use crate::nfs::xdr::Writer;
 
 /// Every write is durable before its reply, so no client ever has to send one again.
 const WRITE_VERIFIER: u64 = 1;
-/// The flag and the length before the data, and its padding.
-const READ_FRAME_LEN: usize = 12;
 
 impl Execution<'_> {
     pub(super) async fn read_link(&self, out: &mut Writer) -> Result<()> {
@@ -22,16 +21,18 @@ impl Execution<'_> {
     }
 
     pub(super) async fn read(&mut self, stateid: Stateid, offset: u64, len: u32, out: &mut Writer) -> Result<()> {
-        let room = self.room(out).filter(|room| *room > READ_FRAME_LEN).ok_or(Status::REP_TOO_BIG)?;
-        let read = self.file_under(stateid)?.read(offset, len.min((room - READ_FRAME_LEN) as u32)).await?;
-        let read = read.ok_or(Status::DELAY)?;
+        // One byte more than fits shows that the reply is too long.
+        let len = len.min(self.reply_limit.room(out)? as u32 + 1);
+        let read = self.file_under(stateid, SHARE_READ).await?.read(offset, len).await?.ok_or(Status::DELAY)?;
+        self.require_undenied(stateid, SHARE_READ, read.opens.as_deref())?;
         self.metered.count(0, read.data.len() as u64);
         out.flag(read.is_at_end).opaque(&read.data);
         Ok(())
     }
 
     pub(super) async fn write(&mut self, stateid: Stateid, offset: u64, data: &Bytes, out: &mut Writer) -> Result<()> {
-        let transition = self.file_under(stateid)?.write(offset, data).await?;
+        let (file, attributes) = self.file_to_write(stateid).await?;
+        let transition = file.write_to(attributes, offset, data).await?;
         self.note_attributes(transition.map(|transition| transition.after));
         self.metered.count(data.len() as u64, 0);
         out.word(data.len() as u32).word(stable_how::FILE_SYNC as u32).hyper(WRITE_VERIFIER);
@@ -51,7 +52,7 @@ impl Execution<'_> {
         wants_hole: bool,
         out: &mut Writer,
     ) -> Result<()> {
-        let file = self.file_under(stateid)?;
+        let file = self.file_under(stateid, SHARE_READ).await?;
         let attributes = self.attributes().await?;
         file.require_any(&attributes, &[access::READ, access::WRITE]).await?;
         let open = file.tree.open(file.id.inode).await?;
@@ -60,10 +61,11 @@ impl Execution<'_> {
         Ok(())
     }
 
-    pub(super) async fn deallocate(&self, stateid: Stateid, offset: u64, len: u64) -> Result<()> {
-        let file = self.file_under(stateid)?;
-        file.require_any(&file.committed().await?.attributes, &[access::WRITE]).await?;
-        let hole = Allocate { inode: file.id.inode, offset, len, punches: true, keeps_size: true };
-        Ok(file.tree.open(file.id.inode).await?.allocate(&file.caller, hole).await?)
+    /// As on a FUSE mount, allocating makes the file so long, which the quotas count, and reserves nothing on the disks.
+    pub(super) async fn allocate(&mut self, stateid: Stateid, offset: u64, len: u64, punches: bool) -> Result<()> {
+        let (file, attributes) = self.file_to_write(stateid).await?;
+        file.require_any(&attributes, &[access::WRITE]).await?;
+        let range = Allocate { inode: file.id.inode, offset, len, punches, keeps_size: punches };
+        Ok(file.tree.open(file.id.inode).await?.allocate(&file.caller, range).await?)
     }
 }

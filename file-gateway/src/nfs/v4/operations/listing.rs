@@ -26,7 +26,7 @@ const END_LEN: usize = 8;
 impl Execution<'_> {
     pub(super) async fn list(&mut self, cookie: u64, len_max: u32, wanted: Bitmap, out: &mut Writer) -> Result<()> {
         require(!(1..=LAST_RESERVED_COOKIE).contains(&cookie), Status::BAD_COOKIE)?;
-        let limit = out.0.len() + self.room(out).unwrap_or(0).min(len_max as usize);
+        let limit = out.0.len() + self.reply_limit.room(out)?.min(len_max as usize);
         let page = self.page(cookie.max(LAST_RESERVED_COOKIE), len_max, wanted).await?;
         self.note_attributes(Some(linked(page.attributes)?));
         let directory = self.describe(wanted).await?;

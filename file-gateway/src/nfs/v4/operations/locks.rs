@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use proto::nfs_opens::SHARE_WRITE;
 use proto::tree::change::{Change, SetLock};
 use proto::tree::errno::Errno;
 use proto::tree::query::Question;
@@ -30,6 +31,7 @@ impl Execution<'_> {
         out: &mut Writer,
     ) -> Result<()> {
         let file = self.file()?;
+        let open = new_owner.map(|_| self.resolved(stateid).owner());
         let next = match new_owner {
             Some(name) => self
                 .checked(stateid, StateKind::Open)
@@ -42,13 +44,14 @@ impl Execution<'_> {
             let needed = if range.kind == LockKind::Exclusive { access::WRITE } else { access::READ };
             require(needed == access::READ || !file.is_read_only(), Status::OPENMODE)?;
             file.require_any(&self.attributes().await?, &[needed]).await?;
+            let is_only_read = self.open_behind(self.resolved(stateid)).is_some_and(|known| known.lacks(SHARE_WRITE));
+            require(needed == access::READ || !is_only_read, Status::OPENMODE)?;
         }
         if !(self.try_lock(&file, wanted).await? || range.waits && self.wait_for_lock(&file, wanted).await?) {
             return deny(&file.ask(Question::TestLock(wanted)).await?.conflict.unwrap_or(wanted.lock), out);
         }
-        if new_owner.is_some() {
-            let open = self.resolved(stateid).owner();
-            self.server.opens.note_first_lock(self.metered.holder(), self.session.id, open, next.owner());
+        if let Some(open) = open {
+            self.server.opens.note_first_lock(self.metered.holder(), self.scope(), open, next.owner());
         }
         self.note_attributes(None);
         self.return_stateid(next, out);
@@ -109,7 +112,7 @@ impl Execution<'_> {
     async fn try_lock(&self, file: &ServedFile, wanted: SetLock) -> Result<bool> {
         match file.change(Change::SetLock(wanted)).await {
             Ok(changed) if !changed.holds_locks => {
-                self.server.opens.note_last_release(self.session.id, StateOwner(wanted.lock.owner))
+                self.server.opens.note_last_release(self.scope(), StateOwner(wanted.lock.owner))
             }
             Ok(_) => {}
             Err(Errno::WouldBlock) => return Ok(false),

@@ -8,6 +8,7 @@ mod names;
 mod navigation;
 mod opens;
 mod setup;
+mod stateids;
 mod xattrs;
 
 use std::rc::Rc;
@@ -19,20 +20,22 @@ use proto::nfs::NfsClientRow;
 use proto::tree::change::{Caller, Dentry, Transition};
 use proto::tree::errno::Errno;
 use proto::tree::rows::Attributes;
+use tree::mode;
 
-use super::arguments::Operation;
+use super::arguments::{Operation, Setup};
 use super::attributes::{change, of_pseudo_root};
 use super::client::Client;
 use super::clients::Clients;
+use super::open_recorder::OpenRecorder;
 use super::recent_opens::RecentOpens;
 use super::reply::Reply;
-use super::session::Session;
+use super::session::{ChannelLimits, Session};
 use super::stateid::Stateid;
 use super::status::{Result, Status, require};
 use crate::nfs::admission::Admission;
 use crate::nfs::metering::MeteredCall;
 use crate::nfs::peer::Peer;
-use crate::nfs::served_file::ServedFile;
+use crate::nfs::served_file::{NAME_LEN_MAX, ServedFile};
 use crate::nfs::xdr::Writer;
 
 const RPC_HEADER_LEN: usize = 24;
@@ -40,10 +43,13 @@ const RPC_HEADER_LEN: usize = 24;
 /// What all calls share.
 pub(super) struct Server {
     pub name: String,
+    /// Tells this gateway from the others.
+    pub instance: u64,
     pub clock: Clock,
     pub admission: Rc<Admission>,
     pub clients: Rc<Clients>,
     pub opens: RecentOpens,
+    pub recorder: Rc<OpenRecorder>,
     pub lock_waiters: FairBudget,
 }
 
@@ -61,8 +67,29 @@ pub(super) struct Execution<'a> {
     pub metered: &'a mut MeteredCall,
     pub current: Option<Location>,
     pub saved: Option<Location>,
-    /// The last one that an operation has returned.
-    pub stateid: Stateid,
+    pub reply_limit: ReplyLimit,
+}
+
+/// How long a session lets a reply be, with the headers of RPC.
+#[derive(Clone, Copy)]
+pub(super) struct ReplyLimit {
+    len: usize,
+    /// The status of a longer one.
+    status: Status,
+}
+
+impl ReplyLimit {
+    pub fn new(limits: ChannelLimits, is_kept: bool) -> ReplyLimit {
+        match is_kept && limits.kept_reply_len < limits.reply_len {
+            true => ReplyLimit { len: limits.kept_reply_len as usize, status: Status::REP_TOO_BIG_TO_CACHE },
+            false => ReplyLimit { len: limits.reply_len as usize, status: Status::REP_TOO_BIG },
+        }
+    }
+
+    /// How many more bytes the reply may have.
+    pub fn room(self, out: &Writer) -> Result<usize> {
+        self.len.checked_sub(RPC_HEADER_LEN + out.0.len()).ok_or(self.status)
+    }
 }
 
 /// What a file handle stands for.
@@ -72,21 +99,33 @@ pub(super) struct Location {
     file: Option<Rc<ServedFile>>,
     /// What the last operation has learnt, so that the GETATTR which follows most operations needs no query.
     attributes: Option<Attributes>,
+    /// The last one that an operation has returned for this file. It ends when another file becomes the current one.
+    stateid: Option<Stateid>,
 }
 
 impl Execution<'_> {
     /// Fails only if the session turns out to have ended.
     pub async fn run_all(&mut self, operations: &[(u32, Operation)], reply: &mut Reply) -> Result<()> {
         let mut has_used_turn = false;
-        for (number, operation) in operations {
+        for (index, (number, operation)) in (1..).zip(operations) {
+            if index < operations.len()
+                && matches!(operation, Operation::Setup(Setup::DestroySession(id)) if *id == self.session.id)
+            {
+                reply.begin(*number);
+                reply.end(Err(Status::NOT_ONLY_OP));
+                break;
+            }
             if !operation.is_auxiliary() && std::mem::replace(&mut has_used_turn, true) {
                 self.metered.wait_for_further_turn().await;
             }
-            let status = match self.run(operation, reply.begin(*number)).await {
-                Ok(()) if self.room(&reply.out).is_some() => continue,
-                Ok(()) => Status::REP_TOO_BIG,
+            let result = self.run(operation, reply.begin(*number)).await;
+            let status = match result.and_then(|()| self.reply_limit.room(&reply.out)) {
+                Ok(_) => continue,
                 Err(Status::STALE) => self.explain_stale().await?,
-                Err(Status::BADSESSION) if self.client.session().is_none() => return Err(Status::BADSESSION),
+                Err(Status::INVAL) => self.explain_invalid(operation).await,
+                Err(Status::BADSESSION) if self.client.session(self.session.id).is_none() => {
+                    return Err(Status::BADSESSION);
+                }
                 Err(status) => status,
             };
             reply.end(Err(status));
@@ -104,8 +143,9 @@ impl Execution<'_> {
         match operation {
             Operation::Refused(status) => Err(*status),
             Operation::Sequence(_) => Err(Status::SEQUENCE_POS),
-            Operation::Setup(setup) => self.server.set_up(&self.peer.origin, setup, out).await,
-            Operation::ReclaimComplete => Ok(()),
+            Operation::Setup(Setup::BindConnection(_)) => Err(Status::NOT_ONLY_OP),
+            Operation::Setup(setup) => self.server.set_up(self.peer, self.caller.uid, setup, out).await,
+            Operation::ReclaimComplete { is_of_one_file_system } => self.complete_reclaim(*is_of_one_file_system),
             Operation::TestStateids(stateids) => {
                 self.test_stateids(stateids, out);
                 Ok(())
@@ -118,7 +158,7 @@ impl Execution<'_> {
             Operation::RestoreHandle => self.restore_handle().await,
             Operation::Lookup(name) => self.lookup(name).await,
             Operation::LookupParent => self.lookup_parent().await,
-            Operation::SecurityFlavors { name } => self.security_flavors(name.as_ref(), out).await,
+            Operation::SecurityFlavors(of) => self.security_flavors(of, out).await,
             Operation::Access { wanted } => self.access(*wanted, out).await,
             Operation::GetAttributes(wanted) => self.describe(*wanted).await.map(|file| file.encode(*wanted, out)),
             Operation::Verify { attributes, wants_same } => self.verify(attributes, *wants_same).await,
@@ -128,15 +168,17 @@ impl Execution<'_> {
             Operation::Remove(name) => self.remove(name, out).await,
             Operation::Rename { name, new_name } => self.rename(name, new_name, out).await,
             Operation::Link(name) => self.link(name, out).await,
-            Operation::Open(open) => self.open(open, out).await,
-            Operation::Downgrade(stateid) => self.downgrade(*stateid, out),
+            Operation::Open(open) => Box::pin(self.open(open, out)).await,
+            Operation::Downgrade { stateid, shares } => self.downgrade(*stateid, *shares, out).await,
             Operation::Close(stateid) => self.close(*stateid, out).await,
             Operation::ReadLink => self.read_link(out).await,
             Operation::Read { stateid, offset, len } => self.read(*stateid, *offset, *len, out).await,
             Operation::Write { stateid, offset, data } => self.write(*stateid, *offset, data, out).await,
             Operation::Commit => self.commit(out).await,
             Operation::Seek { stateid, offset, wants_hole } => self.seek(*stateid, *offset, *wants_hole, out).await,
-            Operation::Deallocate { stateid, offset, len } => self.deallocate(*stateid, *offset, *len).await,
+            Operation::Allocate { stateid, offset, len, punches } => {
+                self.allocate(*stateid, *offset, *len, *punches).await
+            }
             Operation::Lock { range, stateid, new_owner } => {
                 self.lock(*range, *stateid, new_owner.as_deref(), out).await
             }
@@ -159,9 +201,21 @@ impl Execution<'_> {
         Ok(if client.row().generation == self.row.generation { Status::STALE } else { Status::DELAY })
     }
 
-    /// How many more bytes the session lets the reply have; `None` if it has too many.
-    fn room(&self, out: &Writer) -> Option<usize> {
-        (self.session.limits.reply_len as usize).checked_sub(RPC_HEADER_LEN + out.0.len())
+    /// Version 4 has statuses of its own for a file of the wrong type.
+    async fn explain_invalid(&mut self, operation: &Operation) -> Status {
+        use Operation::{Allocate, Commit, Lock, Read, ReadLink, Seek, TestLock, Write};
+        let wanted = match operation {
+            ReadLink => mode::SYMLINK,
+            Read { .. } | Write { .. } | Commit | Seek { .. } | Allocate { .. } | Lock { .. } | TestLock { .. } => {
+                mode::FILE
+            }
+            _ => return Status::INVAL,
+        };
+        match self.attributes().await.map_or(wanted, |attributes| attributes.mode & mode::KIND) {
+            kind if kind == wanted => Status::INVAL,
+            mode::SYMLINK => Status::SYMLINK,
+            _ => Status::WRONG_TYPE,
+        }
     }
 
     fn location(&self) -> Result<&Location> {
@@ -191,6 +245,7 @@ impl Execution<'_> {
         self.current = Some(Location {
             file: Some(Rc::new(neighbour.with_inode(attributes.inode))),
             attributes: Some(attributes),
+            stateid: None,
         });
     }
 }
@@ -202,6 +257,7 @@ fn entry(directory: &ServedFile, name: &Bytes) -> Result<Dentry> {
 
 fn check_name(name: &[u8]) -> Result<()> {
     require(!name.is_empty(), Status::INVAL)?;
+    require(name.len() <= NAME_LEN_MAX as usize, Status::NAMETOOLONG)?;
     require(name != b"." && name != b".." && !name.contains(&b'/') && !name.contains(&0), Status::BADNAME)
 }
 

@@ -3,17 +3,20 @@
 use bytes::Bytes;
 use proto::tree::change::{Change, Create, Remove, Rename, RenameMode};
 use proto::tree::errno::Errno;
+use tree::mode;
 
 use super::{Execution, encode_change, entry};
+use crate::nfs::request::TEXT_LEN_MAX;
 use crate::nfs::served_file::ServedFile;
 use crate::nfs::v4::arguments::NewNode;
-use crate::nfs::v4::status::{Result, Status};
+use crate::nfs::v4::status::{Result, Status, require};
 use crate::nfs::xdr::Writer;
 
 impl Execution<'_> {
     pub(super) async fn create(&mut self, node: &NewNode, out: &mut Writer) -> Result<()> {
         let directory = self.file()?;
         let initial = node.initial.parse()?;
+        require(node.target.len() <= TEXT_LEN_MAX, Status::NAMETOOLONG)?;
         let create = Create {
             at: entry(&directory, &node.name)?,
             mode: node.kind,
@@ -54,7 +57,11 @@ impl Execution<'_> {
 
     pub(super) async fn link(&self, name: &Bytes, out: &mut Writer) -> Result<()> {
         let directory = self.file()?;
-        let changed = self.saved_beside(&directory)?.link(entry(&directory, name)?).await?;
+        let file = self.saved_beside(&directory)?;
+        let changed = match file.link(entry(&directory, name)?).await {
+            Err(_) if mode::is_directory(file.committed().await?.attributes.mode) => Err(Errno::IsDirectory),
+            linked => linked,
+        }?;
         encode_change(&directory, changed.transitions.first(), out).await
     }
 

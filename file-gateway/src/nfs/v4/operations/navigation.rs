@@ -7,8 +7,12 @@ use nfs3_types::rpc::auth_flavor;
 use proto::nfs::NfsCaller;
 use proto::tree::change::{Caller, Dentry};
 use proto::tree::errno::Errno;
+use proto::tree::rows::Attributes;
+use tree::mode;
 
 use super::{Execution, Location, check_name, entry};
+use crate::nfs::served_file::ServedFile;
+use crate::nfs::v4::arguments::FlavorsOf;
 use crate::nfs::v4::attributes::PSEUDO_ROOT;
 use crate::nfs::v4::status::{Result, Status, require};
 use crate::nfs::xdr::Writer;
@@ -38,7 +42,8 @@ impl Execution<'_> {
         }
         file.caller =
             Caller { nfs: Some(NfsCaller { client: self.row.id, generation: self.row.generation }), ..file.caller };
-        self.current = Some(Location { file: Some(Rc::new(file)), attributes: None });
+        file.is_unsettled = self.server.clients.stores_opens() && !self.client.row().is_settled();
+        self.current = Some(Location { file: Some(Rc::new(file)), ..Location::default() });
         Ok(())
     }
 
@@ -48,12 +53,15 @@ impl Execution<'_> {
     }
 
     pub(super) async fn restore_handle(&mut self) -> Result<()> {
-        self.put_handle(&self.saved.as_ref().ok_or(Status::NOFILEHANDLE)?.handle()).await
+        let saved = self.saved.clone().ok_or(Status::NOFILEHANDLE)?;
+        self.put_handle(&saved.handle()).await?;
+        self.current.iter_mut().for_each(|location| location.stateid = saved.stateid);
+        Ok(())
     }
 
     pub(super) async fn lookup(&mut self, name: &Bytes) -> Result<()> {
         if let Some(directory) = self.location()?.file.clone() {
-            self.move_to(&directory, directory.lookup(entry(&directory, name)?).await?);
+            self.move_to(&directory, look_up(&directory, entry(&directory, name)?).await?);
             return Ok(());
         }
         check_name(name)?;
@@ -67,19 +75,30 @@ impl Execution<'_> {
     /// The tree takes the root of an export for its own parent.
     pub(super) async fn lookup_parent(&mut self) -> Result<()> {
         let directory = self.location()?.file.clone().ok_or(Status::NOENT)?;
-        match directory.lookup(Dentry::new(directory.id.inode, "..")).await? {
+        match look_up(&directory, Dentry::new(directory.id.inode, "..")).await? {
             parent if parent.inode == directory.id.inode => self.current = Some(Location::default()),
             parent => self.move_to(&directory, parent),
         }
         Ok(())
     }
 
-    pub(super) async fn security_flavors(&mut self, name: Option<&Bytes>, out: &mut Writer) -> Result<()> {
-        if let Some(name) = name {
-            self.lookup(name).await?;
+    pub(super) async fn security_flavors(&mut self, of: &FlavorsOf, out: &mut Writer) -> Result<()> {
+        match of {
+            FlavorsOf::Name(name) => self.lookup(name).await?,
+            FlavorsOf::Parent => self.lookup_parent().await?,
+            FlavorsOf::Current => {}
         }
         self.current.take().ok_or(Status::NOFILEHANDLE)?;
         out.word(1).word(auth_flavor::AUTH_UNIX as u32);
         Ok(())
+    }
+}
+
+async fn look_up(directory: &ServedFile, at: Dentry) -> Result<Attributes> {
+    match directory.lookup(at).await {
+        Err(Errno::NotDirectory) if directory.committed().await?.attributes.mode & mode::KIND == mode::SYMLINK => {
+            Err(Status::SYMLINK)
+        }
+        found => Ok(found?),
     }
 }

@@ -9,7 +9,7 @@ use proto::tree::query::{AskInode, AskXattr, Question};
 use tree::{access, mode};
 
 use super::{Execution, encode_change};
-use crate::nfs::served_file::ServedFile;
+use crate::nfs::served_file::{NAME_LEN_MAX, ServedFile};
 use crate::nfs::v4::compound::XATTR_LEN_MAX;
 use crate::nfs::v4::status::{Result, Status, require};
 use crate::nfs::xdr::Writer;
@@ -83,5 +83,6 @@ impl Execution<'_> {
 }
 
 fn full_name(name: &[u8]) -> Result<Bytes> {
+    require(name.len() <= NAME_LEN_MAX as usize, Status::NAMETOOLONG)?;
     require(!name.is_empty(), Status::INVAL).map(|()| [NAMESPACE, name].concat().into())
 }
