@@ -25,6 +25,15 @@ pub fn normalise(name: &str) -> Option<String> {
     Some(components.join(","))
 }
 
+/// A normalised name with the further escapes that a server demands.
+pub fn for_server(normalised: &str) -> String {
+    let escaped = |letter: char| match letter {
+        '"' | '#' | ';' | '<' | '>' | '\0' => format!("\\{:02x}", u32::from(letter)),
+        _ => letter.into(),
+    };
+    normalised.chars().map(escaped).collect()
+}
+
 /// Whether an entry is `base` or lies below it.
 pub fn is_within(name: &str, base: &str) -> bool {
     normalise(name).zip(normalise(base)).is_some_and(|(name, base)| format!(",{name}").ends_with(&format!(",{base}")))

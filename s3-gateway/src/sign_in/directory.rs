@@ -8,7 +8,7 @@ use async_recursion::async_recursion as boxed;
 use futures_util::future::{join, join_all};
 use ldap::connection::{DirectoryUrl, LdapConnection, LdapError, NO_ATTRIBUTE};
 use ldap::filter::{Placeholders, SearchFilter};
-use ldap::names::{is_within, normalise};
+use ldap::names::{for_server, is_within, normalise};
 use platform::fair_budget::Holder;
 use platform::stagger::first_success;
 
@@ -193,7 +193,7 @@ impl<'a> DirectorySearch<'a> {
         if !group_base.iter().chain([user_base]).any(|base| is_within(dn, base)) {
             return Ok(Some(format!("group_base: the mapped group {dn} lies outside of it")));
         }
-        let found = match self.connection.find_entry(dn).await {
+        let found = match self.connection.find_entry(&for_server(dn)).await {
             Err(LdapError::Refused { .. }) => None,
             found => found.map_err(about("url"))?,
         };

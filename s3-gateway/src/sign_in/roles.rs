@@ -108,7 +108,7 @@ impl<'a> RoleOffer<'a> {
             self.roles.iter().filter(|role| wanted.is_none_or(|wanted| is_named(role, wanted))).collect();
         match fitting[..] {
             [] if self.roles.is_empty() && self.person.groups.is_empty() => {
-                denied(format!("The provider names no group of {name}, so {name} has no role here; ask the operator."))
+                denied(format!("No group of {name} has a role here, since the provider names none; ask the operator."))
             }
             [] if self.roles.is_empty() => denied(format!("No group of {name} has a role here; ask the operator.")),
             [] => denied(format!("{name} does not have that role, but only {}.", self.names().join(", "))),
