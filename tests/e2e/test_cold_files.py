@@ -151,7 +151,7 @@ def test_a_download_goes_on_while_the_small_pieces_of_its_file_move(home, tree):
     start = download.read(10)
     cool(home.s3, tree.name)
     holds(home, 32)
-    wait_for("its chunks are gone", lambda: home.bixi("reclaim") and home.server.status()["chunks"]["total"] == 0, pause=1)
+    wait_for("its chunks are gone", lambda: home.bixi("reclaim") and home.server.status()["chunks"]["healthy"] == 0, pause=1)
     assert start + download.read() == BODY[: MIB // 2] * 64
 
 

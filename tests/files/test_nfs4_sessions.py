@@ -172,3 +172,14 @@ def test_a_file_of_the_wrong_type_has_its_own_errors_15_1_2(server, tree):
     assert status(session, ("PUTFH", root), ("SAVEFH",), ("LINK", "name")) == "ISDIR"
     assert status(session.on, root, "VERIFY", bitmap(11), bytes(4)) == "INVAL"
     assert [status(session.bare, ("BIND_CONN_TO_SESSION", session.session, direction, 0)) for direction in (1, 2)] == ["OK", "INVAL"]
+
+
+def test_a_late_first_call_of_an_earlier_session_changes_nothing(server, tree):
+    """Another node cannot fence a client that has not used an export yet, so the client may have abandoned that session."""
+    earlier = Session(server)
+    later = earlier.beside()
+    making = ("PUTROOTFH",), ("LOOKUP", tree.name), ("CREATE", 2, "directory", attributes({}))
+    later(*making)
+    later(*making[:2], ("REMOVE", "directory"))
+    assert (status(earlier, *making), later.names(later.mount(tree.name))) == ("DELAY", [])
+    assert status(earlier, *making) == "OK"

@@ -7,7 +7,7 @@ use platform::clock::Instant;
 use proto::nfs::NfsClientRow;
 use tokio::sync::Mutex;
 
-use super::session::{Session, SessionId};
+use super::session::{Session, SessionId, SessionStanding};
 
 /// A client that asks for more begins anew, with a single session.
 const SESSIONS_MAX: usize = 16;
@@ -90,8 +90,16 @@ impl Client {
         self.find_session(|_, _| true).is_some()
     }
 
-    pub(super) fn has_room_beside_a_session(&self) -> bool {
-        self.has_session() && self.sessions.borrow().len() < SESSIONS_MAX
+    /// Whether a new session may share the generation of those that it has here. If so, the unfenced ones are doubted from now on.
+    pub(super) fn prepare_to_share(&self) -> bool {
+        let sessions = self.sessions.borrow();
+        let unfenced =
+            || sessions.iter().map(|(_, session)| session).filter(|one| one.standing.get() != SessionStanding::Fenced);
+        let may_share = self.has_session() && sessions.len() < SESSIONS_MAX && !unfenced().any(|one| one.is_busy());
+        if may_share {
+            unfenced().for_each(|session| session.standing.set(SessionStanding::Doubted));
+        }
+        may_share
     }
 
     pub(super) fn begin_session(&self, sequence: u32, session: Rc<Session>) {

@@ -25,7 +25,7 @@ use types::network::Network;
 
 use super::arguments::Introduction;
 use super::client::{Client, Reclaim};
-use super::session::{ChannelLimits, Session, SessionId};
+use super::session::{ChannelLimits, Session, SessionId, SessionStanding};
 use super::status::{Result, Status, require};
 
 const UNSTORED_MAX: usize = 1024;
@@ -111,7 +111,7 @@ impl Clients {
             return Ok(session);
         }
         let before = client.row();
-        if self.stores_opens() && client.has_room_beside_a_session() {
+        if self.stores_opens() && client.prepare_to_share() {
             begin.shared_generation = before.session_generation;
         }
         let next = before.with_session(begin).ok_or(Status::SEQ_MISORDERED)?;
@@ -141,6 +141,9 @@ impl Clients {
             client.arrival.set(generation);
         }
         let session = Rc::new(Session::new(id, generation, client.arrival.get(), limits));
+        if client.is_stored() {
+            session.standing.set(SessionStanding::Fenced);
+        }
         client.begin_session(begin.sequence, Rc::clone(&session));
         Ok(session)
     }

@@ -19,7 +19,7 @@ use super::open_recorder::OpenRecorder;
 use super::operations::{Execution, ReplyLimit, Server};
 use super::recent_opens::RecentOpens;
 use super::reply::Reply;
-use super::session::KEPT_REPLY_LEN_MAX;
+use super::session::{KEPT_REPLY_LEN_MAX, SessionStanding};
 use super::status::{Result, Status, require};
 use crate::nfs::admission::Admission;
 use crate::nfs::handles::FileId;
@@ -129,6 +129,9 @@ impl CompoundService {
                 (None, None) => reply.finish(),
             });
         }
+        if slot.was_client_stored {
+            session.standing.set(SessionStanding::Fenced);
+        }
         let minor_version = compound.minor_version;
         let mut execution = Execution {
             server: &self.server,
@@ -144,6 +147,7 @@ impl CompoundService {
             reply_limit,
         };
         execution.run_all(operations, &mut reply).await?;
+        slot.was_client_stored = client.is_stored();
         let results = reply.finish();
         let is_wanted = sequence.wants_reply_kept || operations.iter().any(|(_, operation)| operation.is_change());
         if is_wanted && results.len() <= KEPT_REPLY_LEN_MAX as usize {

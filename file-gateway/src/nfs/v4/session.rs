@@ -1,5 +1,6 @@
 //! A session: the slots through which a client's calls run exactly once, for as long as it stays with this gateway.
 
+use std::cell::Cell;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -41,13 +42,27 @@ pub(super) struct Session {
     /// The generation since which the client has used no other gateway.
     pub arrival: u64,
     pub limits: ChannelLimits,
+    pub standing: Cell<SessionStanding>,
     slots: Vec<Mutex<Slot>>,
     lock_waiters: Rc<()>,
+}
+
+/// A gateway that refuses a session can fence it only if its client has a row. So a client may have abandoned a session from before that
+/// time unnoticed, and calls of it may still arrive.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum SessionStanding {
+    /// It began, or was still in use, after its client was stored.
+    Fenced,
+    Unfenced,
+    /// It is unfenced, and a later session shares its generation. It changes nothing until the client shows that it still uses it.
+    Doubted,
 }
 
 #[derive(Default)]
 pub(super) struct Slot {
     sequence: u32,
+    /// Whether the client was stored when the last call was answered.
+    pub was_client_stored: bool,
     /// Of the last call; `None` before the first.
     fingerprint: Option<u64>,
     pub reply: Option<(Bytes, Portion)>,
@@ -102,6 +117,7 @@ impl Session {
             generation,
             arrival,
             limits,
+            standing: Cell::new(SessionStanding::Unfenced),
             slots: (0..limits.slots).map(|_| Mutex::default()).collect(),
             lock_waiters: Rc::default(),
         }
@@ -130,7 +146,7 @@ impl Slot {
             return require(last == fingerprint, Status::SEQ_FALSE_RETRY).map(|()| false);
         }
         require(sequence == self.sequence.wrapping_add(1), Status::SEQ_MISORDERED)?;
-        *self = Slot { sequence, fingerprint: Some(fingerprint), reply: None };
+        *self = Slot { sequence, fingerprint: Some(fingerprint), reply: None, ..*self };
         Ok(true)
     }
 }

@@ -204,6 +204,7 @@ fn seeds_that_found_bugs_pass() {
                 cold: has("--cold"),
                 space: has("--space"),
                 busy: has("--busy"),
+                nfs: has("--nfs"),
                 ..Options::default()
             },
         );

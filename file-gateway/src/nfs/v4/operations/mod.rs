@@ -29,7 +29,7 @@ use super::clients::Clients;
 use super::open_recorder::OpenRecorder;
 use super::recent_opens::RecentOpens;
 use super::reply::Reply;
-use super::session::{ChannelLimits, Session};
+use super::session::{ChannelLimits, Session, SessionStanding};
 use super::stateid::Stateid;
 use super::status::{Result, Status, require};
 use crate::nfs::admission::Admission;
@@ -136,6 +136,9 @@ impl Execution<'_> {
 
     async fn run(&mut self, operation: &Operation, out: &mut Writer) -> Result<()> {
         require(!self.metered.is_refused(), Status::DELAY)?;
+        let has_effect = operation.is_change() || matches!(operation, Operation::Open(_) | Operation::Lock { .. });
+        let is_doubted = self.session.standing.get() == SessionStanding::Doubted && self.client.is_stored();
+        require(!(has_effect && is_doubted), Status::DELAY)?;
         if operation.is_change() {
             self.location()?.file.as_ref().ok_or(Status::ROFS)?.require_writable_export().await?;
             self.note_attributes(None);
