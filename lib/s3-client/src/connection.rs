@@ -30,6 +30,12 @@ use crate::proxy::USER_AGENT;
 /// Header lines of a response. Each field of an object's metadata takes one.
 const HEADERS_MAX: usize = 512;
 
+impl From<hyper::Error> for ClientError {
+    fn from(error: hyper::Error) -> ClientError {
+        ClientError::Lost(error.into())
+    }
+}
+
 pub enum RequestBody {
     /// A body that is completely in memory. It may be empty.
     Whole(Bytes),

@@ -19,7 +19,7 @@ pub enum ClientError {
     LinkLocal,
     /// The connection broke.
     #[error("connection lost: {0}")]
-    Lost(#[from] hyper::Error),
+    Lost(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// A header or target that cannot be sent.
     #[error("request cannot be sent: {0}")]
     Request(#[from] http::Error),
