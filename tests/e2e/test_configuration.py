@@ -32,6 +32,8 @@ SHOWN_ELSEWHERE = {
     "e2e/test_sign_in_ldap.py": "sign_in.ldap",
     "e2e/test_sign_in_oidc.py": "sign_in.oidc",
     "e2e/test_sign_in_names.py": "sign_in.same_names",
+    "e2e/test_company_networks.py": "s3.outbound_proxy s3.outbound_no_proxy",
+    "e2e/test_sign_in_providers.py": "s3.issuers",
     "providers.py": "sign_in.ca_file",
     "e2e/test_audit.py": "audit.file_bytes audit.files_max audit.roles",
     "e2e/test_tenant_limits.py": "s3.tenant_compliance_max_days",
@@ -139,7 +141,7 @@ def test_every_key_is_shown_to_have_an_effect(tmp_path):
     known = set().union(*map(keys, [*keys(""), "s3.notify.hook"])) - {"s3.notify"}
     assert known == SHOWN_HERE | {key for keys in SHOWN_ELSEWHERE.values() for key in keys.split()}
     for file, listed in SHOWN_ELSEWHERE.items():
-        assert all(re.search(rf"{key.split('.')[-1]}( ?=|\]|\": )", (TESTS / file).read_text()) for key in listed.split()), file
+        assert all(re.search(rf"{key.split('.')[-1]}( ?=|\]|\.\w+\]|\": )", (TESTS / file).read_text()) for key in listed.split()), file
     manual = (TESTS.parent / "docs/reference/configuration.md").read_text()
     assert [key for key in known if f"`{key.split('.')[-1]}`" not in manual] == []
 
