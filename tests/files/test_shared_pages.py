@@ -30,13 +30,18 @@ def mapped(path, mode="r+b"):
 
 
 def sent(file, offset=0, length=60_000, call="sendfile") -> bytes:
-    """What the kernel sends of a file, without being asked for its attributes."""
+    """What the kernel sends of a file until it reports the end, without being asked for its attributes. One call may send a part."""
     source, sink = os.pipe()
     with open(source, "rb") as received:
-        if call == "sendfile":
-            os.sendfile(sink, file.fileno(), offset, length)
-        else:
-            os.splice(file.fileno(), sink, length, offset)
+        end = offset + length
+        while offset < end:
+            if call == "sendfile":
+                count = os.sendfile(sink, file.fileno(), offset, end - offset)
+            else:
+                count = os.splice(file.fileno(), sink, end - offset, offset)
+            if count == 0:
+                break
+            offset += count
         os.close(sink)
         return received.read()
 
