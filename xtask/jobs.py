@@ -1,7 +1,7 @@
 """Runs the long tests as jobs. A job is the goal of a part, or the long tests of one file.
 
 The files of all parts wait in one queue, the longest first. Another one starts whenever the processors have time to spare. The goals,
-and the tests that are marked `alone`, run by themselves. Only those of them that mostly wait run beside each other.
+and the tests that are marked `alone`, run by themselves. Only those that mostly wait or need one core run beside their like.
 """
 
 import dataclasses
@@ -54,6 +54,10 @@ class Job:
     @property
     def mostly_waits(self) -> bool:
         return self.file.removeprefix("tests/") in self.part.waiting
+
+    @property
+    def needs_one_core(self) -> bool:
+        return self.file.removeprefix("tests/") in self.part.one_core
 
     def goal(self) -> list[str]:
         if self.file:
@@ -139,8 +143,9 @@ class Runner:
 
     def run_in_turn(self, jobs: list[Job]) -> None:
         self.run_together([job for job in jobs if job.mostly_waits], at_once_max=RUNNING_MIN)
+        self.run_together([job for job in jobs if job.needs_one_core], at_once_max=len(os.sched_getaffinity(0)))
         for job in jobs:
-            if not job.mostly_waits:
+            if not job.mostly_waits and not job.needs_one_core:
                 self.run_together([job])
 
     def run_together(self, jobs: list[Job], at_once_max: int = sys.maxsize) -> None:

@@ -22,6 +22,7 @@ class Part:
     name: str
     about: str
     waiting: list[str] = dataclasses.field(default_factory=list)
+    one_core: list[str] = dataclasses.field(default_factory=list)
     needs: list[str] = dataclasses.field(default_factory=list)
     make: list[str] = dataclasses.field(default_factory=list)
     tests: list[str] = dataclasses.field(default_factory=list)

@@ -1,5 +1,6 @@
 """`make test-long` and `make release-check`: their runners on a tiny project, and the real table of parts."""
 
+import os
 import pathlib
 import re
 import subprocess
@@ -117,10 +118,11 @@ def test_files_run_side_by_side_the_longest_first_and_those_marked_alone_afterwa
     assert len(project.ran("--part files --again")) == 4
 
 
-def test_of_the_files_that_run_alone_only_those_that_mostly_wait_run_beside_each_other(project):
+@pytest.mark.parametrize("key", ["waiting", pytest.param("one_core", marks=pytest.mark.skipif(len(os.sched_getaffinity(0)) < 2, reason="needs two cores"))])
+def test_of_the_files_that_run_alone_only_those_that_need_little_run_beside_each_other(project, key):
     for name in ("two", "busy"):
         project.write(f"tests/files/test_{name}.py")
-    project.write("tests/parts.toml", 'files = { about = "", tests = ["files/test_*.py"], waiting = ["files/test_one.py", "files/test_two.py"] }')
+    project.write("tests/parts.toml", f'files = {{ about = "", tests = ["files/test_*.py"], {key} = ["files/test_one.py", "files/test_two.py"] }}')
     project.write("../during-e2e-long", """
         [ "$KIND" = alone ] || exec touch "$REPORTS/has-alone"
         [ "$TEST" != tests/files/test_busy.py ] || exec test "$(ls ../ended-* | wc -l)" = 2
@@ -241,7 +243,8 @@ def test_the_parts_name_files_and_targets_that_exist(parts):
     makefile = pathlib.Path("Makefile").read_text()
     for part in parts:
         assert bool(part.tests) != bool(part.make), part.name
-        assert {f"tests/{file}" for file in part.waiting} <= set(part.test_files()), part.name
+        assert {f"tests/{file}" for file in part.waiting + part.one_core} <= set(part.test_files()), part.name
+        assert set(part.waiting).isdisjoint(part.one_core), part.name
         for pattern in part.sources + [f"tests/{pattern}" for pattern in part.tests]:
             assert list(CHECKOUT.glob(pattern)), pattern
         for target in part.needs + part.make[:1]:
