@@ -77,9 +77,9 @@ def charged(site: Site, story: Story) -> int:
     return sum(row["byte_hours"] for row in site.bixi("usage", "report", "--from", "2d", "--account", story.tenant.name)["lines"])
 
 
-def findings(site: Site, minutes_ahead: int) -> set:
+def findings_besides(site: Site, expected: set, minutes_ahead: int) -> list:
     answer = site.raw.send("GET", "/v1/overview", now=utc_now() + datetime.timedelta(minutes=minutes_ahead))
-    return {row["code"] for row in json.loads(answer.body)["findings"]} - USUAL_FINDINGS
+    return [row for row in json.loads(answer.body)["findings"] if row["code"] not in USUAL_FINDINGS | expected]
 
 
 def tell_at_two_sites(story: Story, names: tuple, move: str, clock: Clock) -> None:
@@ -111,5 +111,10 @@ def tell_at_two_sites(story: Story, names: tuple, move: str, clock: Clock) -> No
     # Does status have no finding but those that say what has stayed behind?
     expected = {"protection_left_behind"} if move in ("switchover", "failover") else set()
     for site in story.sites:
-        wait_for(f"{site.site_name} has no finding", lambda site=site: findings(site, minutes) <= expected, pause=0.5)
-    stays("none comes", lambda: findings(standby, minutes) <= expected, 2)
+        wait_for(f"{site.site_name} has no finding", lambda site=site: not findings_besides(site, expected, minutes), pause=0.5)
+
+    def has_none() -> bool:
+        assert findings_besides(standby, expected, minutes) == []
+        return True
+
+    stays("none comes", has_none, 2)
