@@ -14,6 +14,7 @@ use futures_util::StreamExt;
 use futures_util::future::try_join_all;
 use futures_util::stream::FuturesUnordered;
 use platform::buffer::Buffer;
+use platform::clock::Elapsed;
 use platform::injected::InjectedBug;
 use proto::ask;
 use proto::meta::ChunkEntry;
@@ -324,10 +325,28 @@ impl ChunkReader {
         }
     }
 
-    /// A full link loses packets, so any read may stand still for as long as others wait in its queue.
-    fn hedge_after(&self, watch: &Watch) -> Duration {
-        let usual = Duration::from_micros(self.0.usual_us.get());
-        (usual * HEDGE_FACTOR).clamp(HEDGE_MIN, HEDGE_MAX).max(watch.recent_queueing().min(QUEUED_HEDGE_MAX))
+    /// Waits for `answer` until its shards are to blame for `factor` times the delay of a hedge.
+    ///
+    /// A full link loses packets, so any read may stand still for as long as others wait in its queue. The first reads of a burst
+    /// begin before there is a queue, so the delay grows with it while they wait.
+    async fn unless_slow<F: Future + Unpin>(
+        &self,
+        watch: &Watch,
+        factor: u32,
+        mut answer: F,
+    ) -> Result<F::Output, Elapsed> {
+        let without_queue = (Duration::from_micros(self.0.usual_us.get()) * HEDGE_FACTOR).clamp(HEDGE_MIN, HEDGE_MAX);
+        let mut blamed = Duration::ZERO;
+        loop {
+            let limit = without_queue.max(watch.recent_queueing().min(QUEUED_HEDGE_MAX)) * factor;
+            if limit <= blamed {
+                return Err(Elapsed(blamed));
+            }
+            if let Ok(answer) = watch.timeout(limit - blamed, &mut answer).await {
+                return Ok(answer);
+            }
+            blamed = limit;
+        }
     }
 
     async fn timed(
@@ -373,7 +392,7 @@ impl ChunkReader {
         // Fast path: the first copy answers in time.
         let mut first = Box::pin(self.timed(chunk, first, offset, len, watch));
         let mut running = FuturesUnordered::new();
-        match watch.timeout(self.hedge_after(watch), &mut first).await {
+        match self.unless_slow(watch, 1, &mut first).await {
             Ok(Ok(bytes)) => return Ok(bytes),
             Ok(Err(why)) => last = why,
             Err(_) => {
@@ -391,7 +410,7 @@ impl ChunkReader {
                     None => return Err(last),
                 }
             }
-            match watch.timeout(self.hedge_after(watch), running.next()).await {
+            match self.unless_slow(watch, 1, running.next()).await {
                 Ok(Some(Ok(bytes))) => return Ok(bytes),
                 Ok(Some(Err(why))) => last = why,
                 Ok(None) => {}
@@ -438,17 +457,24 @@ impl ChunkReader {
             let parity = (data..data + usize::from(shape.1)).filter(|index| here(*index).is_some());
             asked.extend(gone.zip(parity).map(|(run, column)| ColumnRun { column, ..*run }));
         }
+        let awaited_count = &Cell::new(asked.iter().filter(|run| here(run.column).is_some()).count());
         let reads = asked.iter().map(|run| {
             let shard = here(run.column);
             async move {
                 let Some(shard) = shard else { return Err("shard is missing".to_owned()) };
                 let watch = &self.0.meta.peers().watch();
-                let read = pin!(self.timed(chunk, shard, run.start, run.end - run.start, watch));
-                // Well past the usual latency, reconstruction from the others is quicker than waiting.
-                watch
-                    .timeout(self.hedge_after(watch) * 2, read)
-                    .await
-                    .unwrap_or_else(|_| Err("shard is slow".to_owned()))
+                let mut read = pin!(self.timed(chunk, shard, run.start, run.end - run.start, watch));
+                let answer = loop {
+                    match self.unless_slow(watch, 2, &mut read).await {
+                        Ok(answer) => break answer,
+                        // The parity cannot stand in for so many shards, so a reconstruction would ask them again.
+                        Err(_) if awaited_count.get() > usize::from(shape.1) => {}
+                        // Well past the usual latency, reconstruction from the others is quicker than waiting.
+                        Err(_) => break Err("shard is slow".to_owned()),
+                    }
+                };
+                awaited_count.update(|count| count - 1);
+                answer
             }
         });
         let answers = futures_util::future::join_all(reads).await;
@@ -511,7 +537,7 @@ impl ChunkReader {
         while present.len() < needed {
             running.extend(order.by_ref().take(needed.saturating_sub(present.len() + running.len())).map(ask));
             let answer = match order.peek() {
-                Some(_) => watch.timeout(self.hedge_after(watch), running.next()).await,
+                Some(_) => self.unless_slow(watch, 1, running.next()).await,
                 None => Ok(running.next().await),
             };
             match answer {

@@ -1,10 +1,10 @@
-//! Background work on links that clients keep full: it ends, and leaves them their share.
+//! Links that clients keep full. Reads wait for them, and background work ends and leaves the clients their share.
 
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use platform::fault::DiskFault;
 use platform::sim::Link;
 use proto::members::DrainDisks;
@@ -14,14 +14,51 @@ use simulator::content::content;
 use simulator::inspect;
 use types::ids::Partition;
 
-use super::load::put;
-use super::rig::{REBUILD_DELAY, Rig, SECOND, Setup, THREE};
+use super::load::{get, put};
+use super::rig::{REBUILD_DELAY, Rig, SECOND, SLOW_IN_PARALLEL, Setup, THREE, THREE_STRIPED};
 
 const LINK: Link = Link { bytes_per_s: 4_000_000, queue: Duration::from_millis(20) };
 const UPLOAD_BYTES: usize = 1 << 20;
 const UPLOADS_AT_ONCE: usize = 4;
 /// Repair has 0.3 of a link by default, and clients use 0.8 of the rest.
 const CLIENTS_SHARE_MIN: f64 = 0.56;
+
+/// A connection stands still like this while it waits to send a lost packet again.
+#[test]
+fn reads_that_began_before_the_link_was_full_wait_for_a_connection_that_stands_still() {
+    for setup in [THREE, THREE_STRIPED] {
+        setup.run(async |rig| {
+            let [writer, reader, stalled] = rig.voters().await;
+            let keys = || (0..10).map(|number| number.to_string());
+            for key in keys() {
+                rig.on(writer, async move |server| put(&server, &key, content(8, UPLOAD_BYTES)).await).await;
+            }
+            set_links(&rig);
+            let read = |key: String| rig.on(reader, async move |server| get(&server, &key).await);
+            let counts = || rig.server(reader).stack.chunks.reader.counts();
+            let stall = async {
+                rig.sleep(3 * SECOND / 10).await;
+                rig.simulation().stall_link(rig.name(stalled), SECOND / 5);
+                counts()
+            };
+            let (bodies, before_stall) = join(join_all(keys().map(read)), stall).await;
+            assert!(bodies.iter().all(|body| *body == content(8, UPLOAD_BYTES)));
+            assert_eq!(counts(), before_stall, "reconstructed and hedged reads");
+        });
+    }
+}
+
+#[test]
+fn read_waits_for_its_shards_while_more_are_late_than_the_parity_can_replace() {
+    THREE_STRIPED.run(async |rig| {
+        rig.on(0, async |server| put(&server, "key", content(8, UPLOAD_BYTES)).await).await;
+        for (machine, dir) in (0..3).flat_map(|machine| [(machine, 0), (machine, 1)]) {
+            rig.disk_fault(machine, dir, SLOW_IN_PARALLEL);
+        }
+        assert!(rig.on(1, async |server| get(&server, "key").await).await == content(8, UPLOAD_BYTES));
+        assert_eq!(rig.server(1).stack.chunks.reader.counts(), (0, 0), "reconstructed and hedged reads");
+    });
+}
 
 #[test]
 fn clients_keep_their_share_of_a_full_link_beside_a_repair_which_ends() {
