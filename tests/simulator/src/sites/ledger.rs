@@ -4,6 +4,7 @@
 //! earlier state, and a state tells which writes it includes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use platform::clock::Instant;
 
@@ -18,6 +19,14 @@ pub struct Acknowledged {
     pub side: usize,
 }
 
+/// A failover to an earlier time. Only the site that runs it keeps the writes that it takes back.
+struct GoingBack {
+    side: usize,
+    began: Instant,
+    /// When those writes were acknowledged.
+    taken_back: Range<Instant>,
+}
+
 #[derive(Default)]
 pub struct Ledger {
     /// Every state that the dataset has had, with the writes that it includes. The empty state is implied.
@@ -29,6 +38,9 @@ pub struct Ledger {
     mirrored: [BTreeSet<u64>; 2],
     /// The writes that a site forgot when it was restored from an image.
     forgotten: BTreeSet<u64>,
+    goings_back: Vec<GoingBack>,
+    /// The writes that were kept only as diverged, by a site that was then restored from an image.
+    forgotten_diverged: BTreeSet<u64>,
 }
 
 impl Ledger {
@@ -57,10 +69,24 @@ impl Ledger {
         self.mirrored[side].extend(self.states.get(state).into_iter().flatten());
     }
 
-    /// Records that a site has forgotten what it acknowledged since a time.
+    /// Records a failover to an earlier time before it is run. Until it has an outcome, it may take any write back.
+    pub fn begin_going_back(&mut self, side: usize, began: Instant) {
+        self.goings_back.push(GoingBack { side, began, taken_back: Instant(0)..Instant(u64::MAX) });
+    }
+
+    pub fn end_going_back(&mut self, side: usize, taken_back: Range<Instant>) {
+        let last = self.goings_back.iter_mut().rfind(|one| one.side == side);
+        last.expect("it has begun").taken_back = taken_back;
+    }
+
+    /// Records that a site has forgotten what it acknowledged since a time, and what it has kept as diverged since then.
     pub fn roll_back(&mut self, side: usize, to: Instant) {
         let since = self.acknowledged.iter().filter(|one| one.side == side && one.at >= to);
         self.forgotten.extend(since.map(|one| one.write));
+        for going_back in self.goings_back.iter().filter(|one| one.side == side && one.began >= to) {
+            let taken_back = self.acknowledged.iter().filter(|one| going_back.taken_back.contains(&one.at));
+            self.forgotten_diverged.extend(taken_back.map(|one| one.write));
+        }
     }
 
     pub fn keep(&mut self, state: &SlotState) {
@@ -74,7 +100,9 @@ impl Ledger {
             !self.forgotten.contains(&one.write) || self.mirrored[1 - one.side].contains(&one.write)
         };
         let writes = self.acknowledged.iter().filter(must_stay).map(|one| one.write);
-        let lost = Vec::from_iter(writes.filter(|write| !self.kept.contains(write)));
+        let lost = Vec::from_iter(
+            writes.filter(|write| !self.kept.contains(write) && !self.forgotten_diverged.contains(write)),
+        );
         (!lost.is_empty()).then(|| format!("the acknowledged writes {lost:?} are neither live nor diverged"))
     }
 }
@@ -112,5 +140,22 @@ mod tests {
         ledger.roll_back(0, Instant(0));
         assert_eq!(ledger.lacking(&vec![None], 1, Instant(3)), None);
         assert!(ledger.lost().is_some_and(|what| what.contains("[1]")));
+    }
+
+    #[test]
+    fn writes_that_a_site_has_taken_back_since_its_image_go_with_that_site() {
+        let lost = |going_back_side: usize, image: Instant| {
+            let mut ledger = Ledger::default();
+            for write in 1..=3 {
+                ledger.acknowledge(Acknowledged { write, at: Instant(write), epoch: 1, side: 1 });
+            }
+            ledger.begin_going_back(going_back_side, Instant(3));
+            ledger.end_going_back(going_back_side, Instant(2)..Instant(3));
+            ledger.roll_back(0, image);
+            ledger.lost().expect("nothing is kept")
+        };
+        assert!(lost(0, Instant(0)).contains("[1, 3]"));
+        assert!(lost(0, Instant(4)).contains("[1, 2, 3]"));
+        assert!(lost(1, Instant(0)).contains("[1, 2, 3]"));
     }
 }

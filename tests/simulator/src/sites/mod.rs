@@ -3,7 +3,8 @@
 //! Clients write wherever a dataset takes writes, while sites are killed, stalled and cut off from each other, and operators at
 //! both switch over, fail over and rejoin at any moment. A standby must always hold a state that a primary had, and no less than
 //! its lag says. In the end the sites are equal, and every acknowledged write is live or kept as diverged. In some seeds a site is
-//! restored from an image; it may then lose only the writes that had not reached the other site.
+//! restored from an image; it may then lose only the writes that had not reached the other site, and those that it alone kept as
+//! diverged.
 
 mod datasets;
 mod ledger;

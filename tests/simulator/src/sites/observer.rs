@@ -25,7 +25,7 @@ use crate::slots::{self, Fallible, SlotState};
 pub const HISTORY: Duration = Duration::from_secs(6);
 const PERIOD: Duration = Duration::from_millis(700);
 /// A tolerance for comparing times, because the clocks run at different speeds.
-const CLOCK_MARGIN: Duration = Duration::from_millis(300);
+pub const CLOCK_MARGIN: Duration = Duration::from_millis(300);
 const ATTEMPTS: usize = 50;
 
 pub struct Observer<'a> {

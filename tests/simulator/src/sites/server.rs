@@ -7,6 +7,8 @@ use client::object::Objects;
 use client::volume::{self, MaintenanceConfig, Volume, VolumeContext};
 use futures_util::future::{OptionFuture, join4, try_join};
 use mirror::context::SiteContext;
+use mirror::error::SiteError;
+use mirror::operator::outcome::RoleOutcome;
 use mirror::operator::roles::{self, FailoverOptions};
 use mirror::operator::{pairing, status};
 use node::NodeError;
@@ -16,6 +18,7 @@ use node::gateways::{self, ChunkLayer};
 use node::startup::local_node::LocalNode;
 use node::startup::storage::Storage;
 use platform::Platform;
+use platform::clock::Instant;
 use proto::rows::{BucketKind, Versioning};
 use proto::site::rows::{Role, SiteSettings};
 use types::ids::Partition;
@@ -24,7 +27,7 @@ use types::redundancy::Redundancy;
 
 use super::datasets::{ALL, GROUP};
 use super::ledger::Acknowledged;
-use super::observer::{HISTORY, Observer};
+use super::observer::{CLOCK_MARGIN, HISTORY, Observer};
 use super::pair::{Pair, PairSide, Phase};
 use super::tenant;
 use crate::checkers::Checker;
@@ -196,7 +199,7 @@ impl Server<'_> {
                     let now_ms = self.volumes.meta.platform().clock().unix_ms();
                     let at_ms = draw.chance(0.3).then(|| now_ms - draw.below(HISTORY.as_millis() as u64));
                     let options = FailoverOptions { at_ms, is_forced: draw.chance(0.5), is_dry_run: false };
-                    ("failover", roles::failover(self.site, &names, options).await)
+                    ("failover", self.fail_over(&names, options, now_ms).await)
                 }
                 _ => ("rejoin", roles::rejoin(self.site, &names, false).await),
             };
@@ -217,6 +220,33 @@ impl Server<'_> {
                 }
             }
         }
+    }
+
+    /// Tells the ledgers which writes a failover to an earlier time takes back.
+    async fn fail_over(
+        &self,
+        names: &[String],
+        options: FailoverOptions,
+        now_ms: u64,
+    ) -> Result<Vec<RoleOutcome>, SiteError> {
+        let Some(at_ms) = options.at_ms else { return roles::failover(self.site, names, options).await };
+        let run = &self.pair.run;
+        let began = run.simulation.now();
+        run.log(&format!("{} is to go back by {} ms", self.name(), now_ms - at_ms));
+        self.pair.ledgers.iter().for_each(|ledger| ledger.borrow_mut().begin_going_back(self.side, began));
+        let result = roles::failover(self.site, names, options).await;
+        let taken_back = |outcome: &RoleOutcome| {
+            let age =
+                Duration::from_millis(now_ms.saturating_sub(outcome.complete_before_ms.unwrap_or(0))) + CLOCK_MARGIN;
+            // A command that got no answer may still be applied.
+            let end = if outcome.obstacle.is_some() { Instant(u64::MAX) } else { run.simulation.now() };
+            Instant(began.0.saturating_sub(u64::try_from(age.as_nanos()).unwrap_or(u64::MAX)))..end
+        };
+        for (slots, ledger) in ALL.iter().zip(&self.pair.ledgers) {
+            let outcome = result.iter().flatten().find(|outcome| outcome.name == slots.name);
+            ledger.borrow_mut().end_going_back(self.side, outcome.map_or(began..began, taken_back));
+        }
+        result
     }
 
     async fn write_bucket(&self, index: usize) {
