@@ -17,6 +17,7 @@ from cases import long_except
 from features import FEATURES, Compression, RemoteBackup, SecondSite, Story, tell
 from harness import free_port
 from identities import serve
+from machines import FileSystem
 from moves import MOVES, tell_at_two_sites
 from providers import OwnProvider
 from sites import start_site, two_sites
@@ -115,8 +116,15 @@ def test_features_keep_their_promises_on_servers_of_their_own(isolated_story, na
 
 @pytest.fixture
 def clock(tmp_path, monkeypatch):
-    """It must come before the servers among the parameters of a test."""
-    return Clock(tmp_path, monkeypatch)
+    """It must come before the servers among the parameters of a test.
+
+    They get a file system of their own. When their clock jumps by an hour, they would take what other programs write for that hour's pace,
+    and warn that the disk fills up.
+    """
+    if os.geteuid() != 0:
+        pytest.skip("a loop device needs root")
+    with FileSystem(tmp_path, mib=32 << 10):
+        yield Clock(tmp_path, monkeypatch)
 
 
 @pytest.mark.long
