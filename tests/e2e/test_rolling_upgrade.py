@@ -19,7 +19,7 @@ import threading
 import botocore.exceptions
 import pytest
 
-from harness import RELEASES, Server, free_port, is_ready, noise, previous_program, program, wait_for
+from harness import LEVEL_37, RELEASES, Server, free_port, is_ready, noise, previous_program, program, wait_for
 
 pytestmark = pytest.mark.long
 
@@ -28,6 +28,8 @@ EVERYWHERE = ("--ssh", "env NODE={node} sh -c")
 UNANSWERED = (botocore.exceptions.EndpointConnectionError, botocore.exceptions.ConnectionClosedError)
 # 56ca26d does not finish its responses when it stops.
 CUT_SHORT = (botocore.exceptions.ResponseStreamingError, botocore.exceptions.IncompleteReadError)
+# A leader of b36beed3 takes busy processors for a slow link, and no node may stop while such a verdict lasts.
+OLD_PROGRAMS = ["present", *(pytest.param(release, marks=[pytest.mark.alone] if release == LEVEL_37 else []) for release in RELEASES)]
 
 
 class Unit(Server):
@@ -152,7 +154,7 @@ def test_a_node_that_does_not_start_gets_its_old_program_back(cluster):
 
 
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("release", ["present", *RELEASES])
+@pytest.mark.parametrize("release", OLD_PROGRAMS)
 def test_no_request_fails_while_three_nodes_are_upgraded_and_taken_back(cluster, tmp_path, release):
     old = program() if release == "present" else previous_program(release)
     if not os.path.exists(old):
