@@ -207,7 +207,7 @@ class Runner:
             state,
             seconds=time.monotonic() - running.began,
             processor_seconds=processor_seconds,
-            has_alone=(folder / "has-alone").exists() and not running.job.is_alone,
+            has_alone=bool(running.job.file) and not running.job.is_alone and (folder / "has-alone").exists(),
             passed_count=len(cases) - len(failed) - skipped_count,
             failed_tests=[f"{case.get('classname')}::{case.get('name')}" for case in failed],
             is_void=code < 0 or state.startswith("SKIPPED"),

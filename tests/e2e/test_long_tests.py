@@ -160,6 +160,11 @@ def test_the_check_of_a_release_goes_on_after_a_kill_and_ends_with_one_record(pr
     assert project.checked() == ALL
 
 
+def test_the_check_of_a_release_does_not_repeat_a_goal_that_has_run_its_own_tests_alone(project):
+    project.write("../during-short", 'touch "$REPORTS/has-alone"')
+    assert project.checked() == ALL
+
+
 def test_a_failure_stays_in_the_record_of_its_commit_and_a_skip_does_not(project):
     report = 'echo "<a><testcase classname=\'files.test_one\' name=\'test_it\'>{}</testcase></a>" >"$REPORTS/long-parallel.xml"'
     project.write("../during-e2e-long", report.format("<skipped/>"))
