@@ -8,6 +8,7 @@ use std::time::Duration;
 use async_recursion::async_recursion as boxed;
 use platform::clock::Instant;
 use proto::ask;
+use proto::traffic_class::TrafficClass;
 use types::ids::StoreId;
 
 use crate::meta::grants::Avoid;
@@ -23,6 +24,15 @@ const REFRESH: Duration = Duration::from_millis(200);
 struct DiskAddress {
     address: String,
     store: StoreId,
+    distance: Distance,
+}
+
+/// What lies between this process and a disk, the least first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Distance {
+    SameProcess,
+    SameMachine,
+    Network,
 }
 
 /// The last of the calls to a disk that have failed since one succeeded.
@@ -90,9 +100,17 @@ impl DiskMap {
         }
         let disks = self.0.meta.query(ask::Disks).await?;
         self.0.fetched.set(self.0.meta.platform().clock().now());
-        let places = disks
-            .into_iter()
-            .map(|entry| (entry.disk, DiskAddress { address: entry.row.address, store: StoreId(entry.row.store) }));
+        let peers = self.0.meta.peers();
+        let own_address = peers.local_addr(TrafficClass::Metadata);
+        let distance_to = |address: &str| match own_address.as_deref() {
+            _ if peers.is_in_process(address) => Distance::SameProcess,
+            Some(own) if host_of(own) == host_of(address) => Distance::SameMachine,
+            _ => Distance::Network,
+        };
+        let places = disks.into_iter().map(|entry| {
+            let distance = distance_to(&entry.row.address);
+            (entry.disk, DiskAddress { address: entry.row.address, store: StoreId(entry.row.store), distance })
+        });
         *self.0.places.borrow_mut() = places.collect();
         Ok(())
     }
@@ -142,6 +160,10 @@ impl DiskMap {
     /// Whether this disk failed recently, and later than `moment`.
     pub fn failed_since(&self, disk: u64, moment: Instant) -> bool {
         self.is_suspect(disk) && self.0.failed.borrow().get(&disk).is_some_and(|last| last.at > moment)
+    }
+
+    pub(crate) fn distance(&self, disk: u64) -> Distance {
+        self.0.places.borrow().get(&disk).map_or(Distance::Network, |place| place.distance)
     }
 
     /// Whether two disks are known to be on one machine.
@@ -203,4 +225,8 @@ impl DiskMap {
         sick.extend(self.0.straggled.borrow().keys().filter(|disk| self.is_straggler(**disk)));
         Avoid { failed, doubtful, slow, sick, ..Avoid::default() }
     }
+}
+
+fn host_of(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(host, _port)| host)
 }

@@ -9,6 +9,7 @@ pub mod layout;
 mod layouts;
 pub mod packer;
 pub mod parity;
+mod read_queues;
 pub mod reader;
 mod release;
 pub mod shards;

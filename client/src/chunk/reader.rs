@@ -1,6 +1,8 @@
 //! The chunk reader: reads from any sufficient set of shards, hedges slow reads and reconstructs missing data within
 //! the same request. Each attempt goes by one row, which says both where the shards are and whether they hold frames.
 
+mod order;
+
 use std::cell::{Cell, OnceCell, RefCell};
 use std::num::NonZeroUsize;
 use std::ops::Range;
@@ -33,6 +35,7 @@ use super::frame_streams::{FrameStreams, WINDOW_LEN, Window, read_windows};
 use super::frames::FrameReader;
 use super::layout::{ColumnRun, column_runs, scatter};
 use super::layouts::Layouts;
+use super::read_queues::ReadQueues;
 use super::shards::{CallOptions, Shards};
 use super::writer::ChunkWriter;
 use crate::cold_reads::{ColdReads, RemoteUnreadable};
@@ -103,6 +106,7 @@ struct ReaderState {
     layouts: RefCell<Layouts>,
     /// Usual latency of a shard read, microseconds (smoothed).
     usual_us: Cell<u64>,
+    queues: RefCell<ReadQueues>,
     reconstructed: Cell<u64>,
     hedged: Cell<u64>,
     cold_reads: ColdReads,
@@ -130,6 +134,7 @@ impl ChunkReader {
             frame_streams: RefCell::default(),
             layouts: RefCell::new(Layouts::new(LAYOUTS_MAX)),
             usual_us: Cell::new(1000),
+            queues: RefCell::default(),
             reconstructed: Cell::new(0),
             hedged: Cell::new(0),
         }))
@@ -359,6 +364,7 @@ impl ChunkReader {
     ) -> Result<Bytes, String> {
         let clock = self.platform().clock();
         let start = clock.now();
+        let _running = self.begin_read(shard.disk);
         let options = CallOptions { watch: Some(watch), ..self.0.meta.peers().new_request().into() };
         let read = self.0.shards.read(chunk.0, shard, offset, len as u32, options).await;
         match read {
@@ -369,19 +375,6 @@ impl ChunkReader {
             }
             Err(error) => Err(error.to_string()),
         }
-    }
-
-    /// Copies in the order to try them: healthy ones first. A range always prefers the same copy, so that repeated
-    /// reads hit that store's cache.
-    fn order(&self, chunk: ChunkId, offset: u64, shards: &[ShardRow]) -> Vec<ShardRow> {
-        let turn = chunk.0.wrapping_add(offset / RANGE_LEN);
-        let mut order = shards.to_vec();
-        if !order.is_empty() {
-            let by = (turn % order.len() as u64) as usize;
-            order.rotate_left(by);
-        }
-        order.sort_by_key(|shard| (shard.bad, self.disks().is_suspect(shard.disk), self.disks().is_slow(shard.disk)));
-        order
     }
 
     async fn read_copies(&self, chunk: ChunkId, row: &ChunkRow, offset: u64, len: u64) -> Result<Bytes, String> {
@@ -442,7 +435,8 @@ impl ChunkReader {
         let cell = row.cell_size.max(1);
         let end = offset + len;
         let runs = column_runs(data, cell, offset, end);
-        let mut out = Buffer::zeroed(len as usize);
+        // The runs cover all of it.
+        let mut out = Buffer::stale(len as usize);
         let answers = |shard: &ShardRow| !self.disks().is_suspect(shard.disk);
         let is_well = |shard: &ShardRow| answers(shard) && !self.disks().is_slow(shard.disk);
         let can_decode_around = row.shards.iter().filter(|shard| is_well(shard) && !shard.bad).count() >= data;

@@ -185,6 +185,11 @@ impl Peers {
         self.0.local.borrow().contains_key(address)
     }
 
+    /// Whether this reactor or another one of the process serves `address`.
+    pub fn is_in_process(&self, address: &str) -> bool {
+        self.is_local(address) || self.0.routes.get().is_some_and(|routes| routes.lock().contains_key(address))
+    }
+
     /// Makes the addresses that are served here, now or later, reachable from other reactors.
     pub fn share(&self) -> SharedPeers {
         let routes = self.0.routes.get_or_init(|| {

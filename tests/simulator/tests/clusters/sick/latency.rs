@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use platform::fault::DiskFault;
 
-use super::load::{ALL_REQUESTS, Latencies, Load};
+use super::load::{ALL_REQUESTS, Latencies, Load, Request};
 use super::rig::{NOTICE, Rig, SECOND, SLOW_BYTES_PER_S, SLOW_IN_PARALLEL, SLOW_IN_TURN, Setup, THREE, THREE_STRIPED};
 
 const RATIO_MAX: f64 = 1.2;
@@ -20,6 +20,7 @@ enum Fault {
     SlowLink,
     CutLink,
     Dead,
+    Healthy,
 }
 
 #[derive(Clone, Copy)]
@@ -61,7 +62,13 @@ fn stripes_on_four_machines_are_read_and_written_around_a_sick_part() {
 }
 
 fn compare(setup: Setup, role: Role, faults: &[Fault]) {
-    let dead = measure(setup, role, Fault::Dead);
+    let mut dead = measure(setup, role, Fault::Dead);
+    if setup.policy.needed() > 1 && setup.machines == 3 {
+        // Without a third machine, the stored object is compacted into copies, and each client reads its own. No stripes are that quick.
+        for (dead, mut healthy) in dead.iter_mut().zip(measure(setup, role, Fault::Healthy)) {
+            dead.extend(healthy.remove_entry(&Request::LargeGet));
+        }
+    }
     let mut misses = Vec::new();
     for fault in faults {
         let sick = measure(setup, role, fault.clone());
@@ -128,6 +135,7 @@ async fn inject(rig: &Rig, fault: Fault, sick: usize, other: usize) {
             names_link("link_cut").await;
         }
         Fault::Dead => return rig.crash(sick),
+        Fault::Healthy => return,
     }
     println!("{fault:?} is named after {:?}", rig.simulation().now().saturating_since(began));
 }

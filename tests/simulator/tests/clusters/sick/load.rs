@@ -21,8 +21,7 @@ use super::server::Server;
 
 const BLOCK: usize = 4096;
 const LARGE: usize = 1 << 20;
-/// Each MiB of a chunk prefers another copy. A read asks for three, so that it meets the sick copy, and so that
-/// its time does not depend on which one is local.
+/// Where no copy is local, each MiB of a chunk prefers another one. A read asks for three, so that it meets the sick copy.
 const READ_OFFSETS: [u64; 3] = [0, 1 << 20, 2 << 20];
 /// All clients read this object. A compaction would interleave those of two, and every second MiB can lie on one copy.
 const STORED: &str = "stored";
