@@ -8,6 +8,7 @@
 
 mod congestion;
 pub mod detached;
+mod read_buffer;
 pub(crate) mod simulated;
 
 use std::io::{self, IoSlice};
@@ -19,9 +20,10 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncWrite, BufReader, DuplexStream, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener, UnixStream};
 
+use self::read_buffer::ReadBuffer;
 use self::simulated::SimListener;
 use crate::Platform;
 use crate::local_socket::{self, LocalListener};
@@ -44,8 +46,11 @@ const SILENCE_MS: libc::c_int = 120_000;
 const UNSENT_BYTES_MAX: libc::c_int = 512 << 10;
 /// The type of the record with which a TLS client begins.
 const TLS_HANDSHAKE: u8 = 22;
-/// Bytes that are read at once below TLS. rustls asks for 4 KiB at a time, which would be a system call each.
+/// Bytes that are read at once below TLS.
 const TLS_READ_BYTES: usize = 32 << 10;
+/// Bytes that are read and written at once below the TLS between the processes of a cluster. It is a shard's part of a MiB, with
+/// the heads of its frame and of TLS's records.
+pub(crate) const MEMBER_TLS_BYTES: usize = 320 << 10;
 /// Bytes in flight each way in a [`pair`].
 const PAIR_CAPACITY: usize = 1 << 20;
 
@@ -118,7 +123,7 @@ pub struct Stream {
 pub(crate) enum StreamKind {
     Tcp(TcpStream),
     Local(UnixStream),
-    Tls(Box<tokio_rustls::TlsStream<BufReader<Stream>>>),
+    Tls(Box<tokio_rustls::TlsStream<ReadBuffer>>),
     Memory(DuplexStream),
     Simulated(SimStream),
 }
@@ -262,8 +267,13 @@ impl Stream {
     }
 
     /// Wraps the stream in the read buffer over which TLS runs.
-    pub(crate) fn buffered(self) -> BufReader<Stream> {
-        BufReader::with_capacity(TLS_READ_BYTES, self)
+    pub(crate) fn buffered(self) -> ReadBuffer {
+        ReadBuffer::new(self, TLS_READ_BYTES)
+    }
+
+    /// The same for a stream between two processes of a cluster.
+    pub(crate) fn buffered_for_member(self) -> ReadBuffer {
+        ReadBuffer::new(self, MEMBER_TLS_BYTES)
     }
 
     /// Lets the peer stop reading indefinitely while its machine still responds, as a paused video does. Otherwise a
@@ -287,7 +297,7 @@ impl Stream {
     pub fn backlog(&self) -> Backlog {
         match &self.kind {
             StreamKind::Tcp(stream) => Backlog::of_socket(stream),
-            StreamKind::Tls(stream) => stream.get_ref().0.get_ref().backlog(),
+            StreamKind::Tls(stream) => stream.get_ref().0.stream.backlog(),
             StreamKind::Simulated(stream) => stream.backlog(),
             StreamKind::Local(_) | StreamKind::Memory(_) => Backlog::default(),
         }
@@ -297,7 +307,7 @@ impl Stream {
     pub fn send_in_bulk(&self) {
         match &self.kind {
             StreamKind::Tcp(stream) => congestion::replace_bbr(stream),
-            StreamKind::Tls(stream) => stream.get_ref().0.get_ref().send_in_bulk(),
+            StreamKind::Tls(stream) => stream.get_ref().0.stream.send_in_bulk(),
             StreamKind::Simulated(_) | StreamKind::Local(_) | StreamKind::Memory(_) => {}
         }
     }

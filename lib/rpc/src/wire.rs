@@ -1,6 +1,6 @@
 //! Frames on a stream: a write has whole frames; a reader bounds every length before it allocates.
 
-use bytes::Bytes;
+use bytes::{Buf, BufMut, Bytes};
 use crypto::mac::FrameMac;
 use platform::buffer::Buffer;
 use proto::error::CodecError;
@@ -49,7 +49,7 @@ pub(crate) struct Incoming {
     pub payload: Bytes,
 }
 
-/// Frames whose payload is below this are copied into one buffer with the header.
+/// A message or payload up to this length is copied into one buffer with its header.
 const COPY_MAX: usize = 16 << 10;
 
 /// A write takes no further frame once it has this many bytes.
@@ -64,7 +64,7 @@ pub(crate) async fn write_frame<W: AsyncWrite + Unpin>(
     mac: Option<&FrameMac>,
 ) -> Result<(), WireError> {
     let mut gathered = Gathered::default();
-    gathered.payload = encode(frame, mac, &mut gathered.copied);
+    gathered.add(frame, mac);
     gathered.write(stream).await
 }
 
@@ -73,6 +73,8 @@ pub(crate) async fn write_frame<W: AsyncWrite + Unpin>(
 pub(crate) struct Gathered {
     copied: Vec<u8>,
     /// That of the last frame, if it is too large to be copied.
+    message: Vec<u8>,
+    /// That of the last frame, if it or its message is too large to be copied.
     payload: Bytes,
 }
 
@@ -89,9 +91,9 @@ impl Gathered {
         for frame in std::iter::once(first).chain(std::iter::from_fn(|| queue.try_recv().ok())) {
             let end = gathered.len() + HEADER_LEN + frame.message.len() + frame.payload.len();
             if is_wanted(frame.call, end as u64) {
-                gathered.payload = encode(frame, mac, &mut gathered.copied);
+                gathered.add(frame, mac);
             }
-            if !gathered.payload.is_empty() || gathered.len() >= GATHERED_MAX {
+            if gathered.len() > gathered.copied.len() || gathered.len() >= GATHERED_MAX {
                 break;
             }
         }
@@ -99,19 +101,36 @@ impl Gathered {
     }
 
     pub fn len(&self) -> usize {
-        self.copied.len() + self.payload.len()
+        self.copied.len() + self.message.len() + self.payload.len()
     }
 
     pub async fn write<W: AsyncWrite + Unpin>(self, stream: &mut W) -> Result<(), WireError> {
-        stream.write_all_buf(&mut bytes::Buf::chain(self.copied.as_slice(), self.payload)).await?;
+        stream
+            .write_all_buf(&mut Buf::chain(self.copied.as_slice(), self.message.as_slice()).chain(self.payload))
+            .await?;
         // Flush, because TLS may have buffered part of the write.
         stream.flush().await?;
         Ok(())
     }
+
+    /// No frame may follow one that is not copied whole.
+    fn add(&mut self, frame: Outgoing, mac: Option<&FrameMac>) {
+        let header = header_of(&frame, mac);
+        let Outgoing { mut message, mut payload, .. } = frame;
+        if message.len().max(payload.len()) > COPY_MAX {
+            self.payload = std::mem::take(&mut payload);
+        }
+        if message.len() > COPY_MAX {
+            self.message = std::mem::take(&mut message);
+        }
+        self.copied.reserve(HEADER_LEN + message.len() + payload.len());
+        for part in [&header[..], &message, &payload] {
+            self.copied.extend_from_slice(part);
+        }
+    }
 }
 
-/// Appends a frame to `out`. Returns its payload if that is too large to be copied: it must be written next.
-fn encode(frame: Outgoing, mac: Option<&FrameMac>, out: &mut Vec<u8>) -> Bytes {
+fn header_of(frame: &Outgoing, mac: Option<&FrameMac>) -> [u8; HEADER_LEN] {
     let header = FrameHeader {
         versions: (PROTOCOL_VERSION, PROTOCOL_VERSION),
         kind: frame.kind,
@@ -130,13 +149,7 @@ fn encode(frame: Outgoing, mac: Option<&FrameMac>, out: &mut Vec<u8>) -> Bytes {
         let tag = mac.tag(&[&bytes[..64], &frame.message]);
         set_mac(&mut bytes, tag);
     }
-    let (copied, left) =
-        if frame.payload.len() <= COPY_MAX { (frame.payload, Bytes::new()) } else { (Bytes::new(), frame.payload) };
-    out.reserve(HEADER_LEN + frame.message.len() + copied.len());
-    out.extend_from_slice(&bytes);
-    out.extend_from_slice(&frame.message);
-    out.extend_from_slice(&copied);
-    left
+    bytes
 }
 
 /// A frame up to its payload, whose length is verified.
@@ -172,13 +185,22 @@ pub(crate) async fn read_head<R: AsyncRead + Unpin>(stream: &mut R, cluster: Clu
     if header.cluster != cluster {
         return Err(WireError::Cluster(header.cluster));
     }
-    let mut message = vec![0; header.message_len as usize];
-    stream.read_exact(&mut message).await?;
+    let message = read_without_zeroing(stream, header.message_len as usize).await?;
     // With a damaged length, all later frames would pass for a payload that keeps arriving.
     if header.payload_len > 0 {
         FrameHeader::verify(&head, &message, header.payload_crc)?;
     }
     Ok(Head { bytes: head, header, message })
+}
+
+async fn read_without_zeroing<R: AsyncRead + Unpin>(stream: &mut R, len: usize) -> std::io::Result<Vec<u8>> {
+    let mut room = Vec::with_capacity(len).limit(len);
+    while room.has_remaining_mut() {
+        if stream.read_buf(&mut room).await? == 0 {
+            return Err(std::io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+    Ok(room.into_inner())
 }
 
 pub(crate) async fn read_rest<R: AsyncRead + Unpin>(
@@ -264,11 +286,26 @@ mod tests {
     #[test]
     fn damaged_length_of_a_payload_is_seen_before_the_payload_is_awaited() {
         let mut bytes = Vec::new();
-        encode(frame(1, 0), None, &mut bytes);
+        write_frame(&mut bytes, frame(1, 0), None).now_or_never().expect("nothing waits").expect("written");
         // The third byte of `payload_len`.
         bytes[50] ^= 1;
         let read = read_head(&mut &bytes[..], ClusterId(1)).now_or_never();
         assert!(matches!(read, Some(Err(WireError::Codec(_)))));
+    }
+
+    #[test]
+    fn message_and_payload_arrive_whether_they_are_copied_or_not_and_never_in_part() {
+        let lens = [0, 1, COPY_MAX, COPY_MAX + 1];
+        for (message_len, payload_len) in lens.into_iter().flat_map(|one| lens.map(|other| (one, other))) {
+            let sent = Outgoing { message: vec![9; message_len], ..frame(1, payload_len) };
+            let mut bytes = Vec::new();
+            write_frame(&mut bytes, sent, None).now_or_never().expect("nothing waits").expect("written");
+            let read =
+                |mut bytes: &[u8]| read_frame(&mut bytes, ClusterId(1), None).now_or_never().expect("nothing waits");
+            let Incoming { message, payload, .. } = read(&bytes).expect("whole");
+            assert_eq!((message, payload.to_vec()), (vec![9; message_len], vec![1; payload_len]));
+            assert!(read(&bytes[..bytes.len() - 1]).is_err());
+        }
     }
 
     #[test]

@@ -2,10 +2,10 @@
 
 use std::io;
 
-use tokio::io::BufReader;
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsStream;
 
+use super::read_buffer::ReadBuffer;
 use super::{Stream, StreamKind};
 
 /// A connection on its way to another reactor.
@@ -22,7 +22,7 @@ enum Socket {
 }
 
 /// A TLS stream whose socket has been replaced by a stream in memory, because it cannot be rebuilt from its parts.
-struct TlsSession(Box<TlsStream<BufReader<Stream>>>);
+struct TlsSession(Box<TlsStream<ReadBuffer>>);
 
 // SAFETY: only a simulated stream is bound to its thread, and this holds a `StreamKind::Memory`. The rest is `Send`.
 unsafe impl Send for TlsSession {}
@@ -32,7 +32,7 @@ impl Stream {
     pub fn can_detach(&self) -> bool {
         match &self.kind {
             StreamKind::Tcp(_) | StreamKind::Local(_) => true,
-            StreamKind::Tls(tls) => tls.get_ref().0.get_ref().can_detach(),
+            StreamKind::Tls(tls) => tls.get_ref().0.stream.can_detach(),
             StreamKind::Memory(_) | StreamKind::Simulated(_) => false,
         }
     }
@@ -57,7 +57,7 @@ impl Socket {
             StreamKind::Local(stream) => Ok(Socket::Local(stream.into_std()?)),
             StreamKind::Tls(mut tls) => {
                 let stand_in = StreamKind::Memory(tokio::io::duplex(1).0);
-                let inner = std::mem::replace(&mut tls.get_mut().0.get_mut().kind, stand_in);
+                let inner = std::mem::replace(&mut tls.get_mut().0.stream.kind, stand_in);
                 Ok(Socket::Tls(TlsSession(tls), Box::new(Socket::detach(inner)?)))
             }
             StreamKind::Memory(_) | StreamKind::Simulated(_) => Err(io::ErrorKind::Unsupported.into()),
@@ -69,7 +69,7 @@ impl Socket {
             Socket::Tcp(socket) => Ok(StreamKind::Tcp(TcpStream::from_std(socket)?)),
             Socket::Local(socket) => Ok(StreamKind::Local(UnixStream::from_std(socket)?)),
             Socket::Tls(TlsSession(mut tls), inner) => {
-                tls.get_mut().0.get_mut().kind = inner.attach()?;
+                tls.get_mut().0.stream.kind = inner.attach()?;
                 Ok(StreamKind::Tls(tls))
             }
         }

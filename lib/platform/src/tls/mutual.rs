@@ -23,7 +23,7 @@ use types::checksum::crc64;
 
 use super::{TlsError, certificates, provider, validity};
 use crate::clock::Clock;
-use crate::net::{Stream, StreamKind};
+use crate::net::{MEMBER_TLS_BYTES, Stream, StreamKind};
 use crate::shared::Shared;
 
 /// A process's certificate and trusted authorities. Cheap to clone; clones change together, on all reactors.
@@ -132,7 +132,7 @@ impl MutualTls {
         let peer = stream.peer.clone();
         let local = stream.local.clone();
         let inside = TlsAcceptor::from(server)
-            .accept(stream.buffered())
+            .accept_with(stream.buffered_for_member(), |session| session.set_buffer_limit(Some(MEMBER_TLS_BYTES)))
             .await
             .map_err(|source| TlsError::Handshake { peer: peer.clone(), source })?;
         let leaf = inside.get_ref().1.peer_certificates().and_then(<[_]>::first);
@@ -155,7 +155,9 @@ impl MutualTls {
         let local = stream.local.clone();
         let name = ServerName::try_from(self.0.name.clone()).map_err(|_| TlsError::ServerName(self.0.name.clone()))?;
         let inside = TlsConnector::from(client)
-            .connect(name, stream.buffered())
+            .connect_with(name, stream.buffered_for_member(), |session| {
+                session.set_buffer_limit(Some(MEMBER_TLS_BYTES))
+            })
             .await
             .map_err(|source| TlsError::Handshake { peer: peer.clone(), source })?;
         let leaf = inside.get_ref().1.peer_certificates().and_then(<[_]>::first);
