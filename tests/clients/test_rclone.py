@@ -59,6 +59,15 @@ def test_multipart(rclone, bucket, make_file, tmp_path):
         assert filecmp.cmp(path, tmp_path / f"back {key}", shallow=False)
 
 
+def test_a_multipart_object_is_not_called_corrupted_after_an_append(rclone, s3, bucket, make_file):
+    path, back = make_file("large.bin", 6 << 20), make_file("back", 1)
+    rclone("copyto", path, f"bixi:{bucket}/log", RCLONE_S3_UPLOAD_CUTOFF="5Mi", RCLONE_S3_CHUNK_SIZE="5Mi")
+    assert "md5chksum" in s3.head_object(Bucket=bucket, Key="log")["Metadata"]
+    s3.put_object(Bucket=bucket, Key="log", WriteOffsetBytes=6 << 20, Body=b"more")
+    rclone("copyto", f"bixi:{bucket}/log", back)
+    assert back.read_bytes() == path.read_bytes() + b"more"
+
+
 def test_a_stream_of_unknown_length(rclone, bucket):
     body = bytes(range(256)) * 30_000
     rclone("rcat", f"bixi:{bucket}/stream", stdin=body)

@@ -162,7 +162,7 @@ def check_later(running):
     encrypted = {
         row["name"]: row["encryption"] for row in json.loads(tell(running, "volume", "list", "--output", "json"))["volumes"]
     }
-    later = ("gone", "anna/disk", "claim", "member", "saved-volume", "restored-", "compressed-volume", "limited/")
+    later = ("gone", "anna/disk", "claim", "member", "saved-volume", "restored-", "compressed-volume", "limited/", "striped")
     encrypted = {name: cipher for name, cipher in encrypted.items() if not name.startswith(later)}
     assert encrypted == {"copy": None, "disk": None, "secret": "aes-256-xts"}
     client = running.client()
@@ -849,6 +849,25 @@ def check_cold_files(running):
             assert running.client().get_object(Bucket="cooled", Key=key)["Body"].read() == pattern("cooled", 140_000) + end
 
 
+# Since this level large writes to a volume go straight into stripes.
+STRIPED_CHANGES = 42
+STRIPED = [(number * MIB, f"stripes {number}", MIB) for number in range(8)] + [(7 * MIB + 512, "over stripes", 4096)]
+
+
+def fill_striped_changes(running):
+    """The volume stays attached, so that its next owner must replay both kinds of chunks."""
+    tell(running, "volume", "create", "striped", "--size", str(VOLUME), "--redundancy", "ec:2+1")
+    running.striped = Nbd(running.nbd).go("striped")
+    for offset, seed, size in STRIPED:
+        running.striped.write(offset, pattern(seed, size))
+
+
+def check_striped_changes(running):
+    client = Nbd(running.nbd).go("striped")
+    assert client.read(0, VOLUME) == image(STRIPED)
+    client.disconnect()
+
+
 def check_all(server, level: int) -> None:
     """Reads back what a store of this level was made with."""
     if level >= NFS4:
@@ -900,6 +919,8 @@ def check_all(server, level: int) -> None:
         check_cold_files(server)
     if level >= KEY_INDEXES:
         check_key_use(server)
+    if level >= STRIPED_CHANGES:
+        check_striped_changes(server)
 
 
 if __name__ == "__main__":
@@ -954,6 +975,8 @@ if __name__ == "__main__":
             fill_nfs4(running)
         if running.status()["upgrade"]["level"] >= NFS_OPENS:
             fill_nfs_opens(running)
+        if running.status()["upgrade"]["level"] >= STRIPED_CHANGES:
+            fill_striped_changes(running)
         # Killed, not stopped: the store must be opened by recovery.
         running.kill()
         subprocess.run(["tar", "-C", root, "-czSf", pathlib.Path(sys.argv[1]).absolute(), "d1", "d2", "d3"], check=True)

@@ -812,6 +812,13 @@ def edit_in_steps(bucket: Edited):
     yield {"out/log": whole + b"+"}
 
 
+@in_both_kinds
+def test_an_append_drops_the_md5_that_rclone_keeps_and_no_other_metadata(bucket):
+    bucket.put("log", b"old", Metadata={"md5chksum": "stale", "mtime": "1"})
+    bucket.append("log", 3)
+    assert bucket.head("log")["Metadata"] == {"mtime": "1"}
+
+
 def bucket_of(owner: Caller, variant: str) -> Edited:
     bucket = new_bucket(owner, "tree" if variant == "tree" else "flat")
     if variant == "encrypted":

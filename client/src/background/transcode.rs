@@ -89,8 +89,12 @@ impl<'a> NewLayout<'a> {
     /// Adds the parts that whole stripes of stored `bytes` have in each shard.
     pub(super) async fn add(&self, shards: &mut [Vec<Bytes>], bytes: &Bytes) {
         for stripes in bytes.chunks(self.part_len() as usize * self.policy.needed()) {
-            let columns =
-                self.parity.columns(self.pieces.platform(), self.policy, self.cell as usize, &bytes.slice_ref(stripes));
+            let columns = self.parity.columns(
+                self.pieces.platform(),
+                self.policy,
+                self.cell as usize,
+                &[bytes.slice_ref(stripes)],
+            );
             for (parts, shard) in shards.iter_mut().zip(self.shards) {
                 parts.push(columns.get(shard.index as usize).cloned().unwrap_or_default());
             }

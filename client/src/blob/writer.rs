@@ -9,7 +9,6 @@ use std::rc::Rc;
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use crypto::data_key::{DataKey, SALT_LEN};
-use platform::buffer::Buffer;
 use platform::tasks::TaskHandle;
 use proto::meta::NewBody;
 use proto::rows::ExtentRow;
@@ -20,6 +19,7 @@ use types::redundancy::{ChunkPolicy, Redundancy};
 
 use super::cipher::Encryptor;
 use super::{BlobContext, Blobs};
+use crate::chunk::pieces::{joined, len_of};
 use crate::chunk::writer::{APPEND_MAX, Pin, WriteError};
 use crate::error::ObjectError;
 
@@ -112,6 +112,10 @@ impl BlobWriter {
         Ok(())
     }
 
+    pub fn is_encrypting(&self) -> bool {
+        self.encryptor.is_some()
+    }
+
     /// Stores even a tiny body in a chunk.
     pub fn forbid_inline(&mut self) {
         self.inline_max = 0;
@@ -129,32 +133,25 @@ impl BlobWriter {
         Ok((unit / stripe).max(1) * stripe)
     }
 
-    /// The next `len` pending bytes in one piece.
-    fn take(&mut self, len: usize) -> Bytes {
+    /// The next `len` pending bytes.
+    fn take(&mut self, len: usize) -> Vec<Bytes> {
         self.pending_len -= len;
-        if let Some(first) = self.pending.front_mut()
-            && first.len() >= len
+        let mut pieces = Vec::new();
+        let mut left = len;
+        while left > 0
+            && let Some(mut next) = self.pending.pop_front()
         {
-            let taken = first.split_to(len);
-            if first.is_empty() {
-                self.pending.pop_front();
+            if next.len() > left {
+                self.pending.push_front(next.split_off(left));
             }
-            return taken;
+            left -= next.len();
+            pieces.push(next);
         }
-        let mut joined = Buffer::with_capacity(len);
-        while joined.len() < len {
-            let Some(mut next) = self.pending.pop_front() else { break };
-            let part = next.split_to(next.len().min(len - joined.len()));
-            joined.extend_from_slice(&part);
-            if !next.is_empty() {
-                self.pending.push_front(next);
-            }
-        }
-        joined.freeze()
+        pieces
     }
 
-    async fn append(&mut self, payload: Bytes) -> Result<(), ObjectError> {
-        let logical = self.written - self.pending_len as u64 - payload.len() as u64;
+    async fn append(&mut self, payload: Vec<Bytes>) -> Result<(), ObjectError> {
+        let logical = self.written - (self.pending_len + len_of(&payload)) as u64;
         let task = self.start_append(self.policy, payload).await;
         self.running.push_back((logical, task));
         while self.running.len() >= APPENDS_MAX {
@@ -165,10 +162,10 @@ impl BlobWriter {
 
     /// Starts a task, because a cancelled append would leave a hole in the chunk that stalls later appends. It waits for the turn
     /// first, so that a body whose client has left keeps no place in the queue.
-    async fn start_append(&self, policy: ChunkPolicy, payload: Bytes) -> TaskHandle<Stored> {
+    async fn start_append(&self, policy: ChunkPolicy, payload: Vec<Bytes>) -> TaskHandle<Stored> {
         let writer = self.context.writer.clone();
         let partition = self.partition;
-        let turn = writer.wait_for_turn(partition, policy, payload.len()).await;
+        let turn = writer.wait_for_turn(partition, policy, len_of(&payload)).await;
         let work = async move { writer.append_in_turn(partition, policy, payload, turn).await };
         self.context.meta.platform().tasks().spawn(carried(work))
     }
@@ -197,12 +194,19 @@ impl BlobWriter {
         let nothing_out = self.running.is_empty() && self.extents.is_empty();
         if nothing_out && self.pending_len <= self.inline_max {
             let len = self.pending_len;
-            let inline = self.take(len);
+            let inline = joined(&self.take(len));
             return Ok((NewBody { inline, extents: Vec::new(), size: self.written, encryption }, Vec::new()));
         }
         self.flush().await?;
         let extents = join_neighbours(self.extents.values()).into_iter().map(ExtentRow::from).collect();
         Ok((NewBody { inline: Bytes::new(), extents, size: self.written, encryption }, self.pins))
+    }
+
+    /// After the last `write`: does the waiting of [`BlobWriter::finish`] now, if the body is large and all its bytes are known. The last
+    /// segment of an encrypted one is not.
+    pub async fn store_rest_early(&mut self) -> Result<(), ObjectError> {
+        let is_large = self.written > PACK_MAX.max(self.inline_max) as u64;
+        if is_large && !self.is_encrypting() { self.flush().await } else { Ok(()) }
     }
 
     /// Stores all that is buffered, so that the writer holds no bytes. Each call may add two extents.
@@ -225,7 +229,7 @@ impl BlobWriter {
                 self.context.meta.advice().has_mixed_devices && (len <= PACK_MAX || policy.policy.needed() > 1);
             let small = ChunkPolicy { class: policy.class, prefers_ssd, ..policy.policy.small() };
             let (extent, pin) = if len <= PACK_MAX {
-                self.context.packer.append(self.partition, small, payload).await?
+                self.context.packer.append(self.partition, small, joined(&payload)).await?
             } else {
                 let task = self.start_append(small, payload).await;
                 task.await.map_err(|_| ObjectError::Unavailable("the process is stopping".into()))??
@@ -247,8 +251,8 @@ impl BlobWriter {
     fn join_tiny_pieces(&mut self) {
         let first = self.pending.len() - TINY_PIECES_MAX;
         if self.pending.range(first..).rev().all(|piece| piece.len() < TINY_PIECE_LEN) {
-            let joined = Vec::from_iter(self.pending.drain(first..)).concat();
-            self.pending.push_back(joined.into());
+            let all = Vec::from_iter(self.pending.drain(first..)).concat();
+            self.pending.push_back(all.into());
         }
     }
 }

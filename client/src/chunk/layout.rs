@@ -4,6 +4,8 @@
 //! chunk is in column `n % k` at row `n / k`; parity columns hold, row by row, the Reed-Solomon parity of the data
 //! columns.
 
+use std::ops::DerefMut;
+
 /// A run of bytes in one data column.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ColumnRun {
@@ -64,14 +66,21 @@ pub fn scatter(data: usize, cell: u64, run: ColumnRun, bytes: &[u8], start: u64,
     }
 }
 
-/// Gathers column `column` of whole stripes of `logical` bytes into `out`.
-pub fn gather(data: usize, cell: usize, column: usize, logical: &[u8], out: &mut [u8]) {
-    let stripe = data * cell;
-    assert_eq!(logical.len() % stripe, 0, "whole stripes only");
-    for (row, target) in out.chunks_exact_mut(cell).enumerate() {
-        let at = row * stripe + column * cell;
-        target.copy_from_slice(&logical[at..at + cell]);
+/// Deals the logical bytes of whole stripes, which come in `pieces` of any length, out to the data columns.
+pub fn gather(cell: usize, pieces: &[impl AsRef<[u8]>], columns: &mut [impl DerefMut<Target = [u8]>]) {
+    let data = columns.len();
+    let mut at = 0;
+    for piece in pieces {
+        let mut rest = piece.as_ref();
+        while !rest.is_empty() {
+            let (part, behind) = rest.split_at(rest.len().min(cell - at % cell));
+            let number = at / cell;
+            columns[number % data][number / data * cell + at % cell..][..part.len()].copy_from_slice(part);
+            at += part.len();
+            rest = behind;
+        }
     }
+    assert!(columns.iter().all(|column| column.len() * data == at), "whole stripes only");
 }
 
 #[cfg(test)]
@@ -83,13 +92,13 @@ mod tests {
         let data = 3usize;
         let cell = 8usize;
         let logical: Vec<u8> = (0..data * cell * 4).map(|at| at as u8).collect();
-        let columns: Vec<Vec<u8>> = (0..data)
-            .map(|column| {
-                let mut out = vec![0; cell * 4];
-                gather(data, cell, column, &logical, &mut out);
-                out
-            })
-            .collect();
+        let columns_of = |piece_len: usize| {
+            let mut columns = vec![vec![0; cell * 4]; data];
+            gather(cell, &Vec::from_iter(logical.chunks(piece_len)), &mut columns);
+            columns
+        };
+        let columns = columns_of(logical.len());
+        assert!((1..logical.len()).all(|piece_len| columns_of(piece_len) == columns));
         for start in 0..logical.len() {
             for end in start + 1..=logical.len() {
                 let mut out = vec![0xee; end - start];

@@ -9,6 +9,7 @@ pub mod layout;
 mod layouts;
 pub mod packer;
 pub mod parity;
+pub(crate) mod pieces;
 mod read_queues;
 pub mod reader;
 mod release;

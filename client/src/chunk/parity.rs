@@ -16,6 +16,7 @@ use platform::injected::InjectedBug;
 use types::redundancy::Redundancy;
 
 use super::layout::gather;
+use super::pieces::{joined, len_of};
 
 /// Bytes of a column that are verified.
 const WINDOW: usize = 4096;
@@ -31,25 +32,18 @@ pub struct Parity {
 }
 
 impl Parity {
-    /// Splits `data` into the bytes of each shard, including parity, in order of shard index. `data` must be whole
+    /// Splits `pieces` into the bytes of each shard, including parity, in order of shard index. Together they must be whole
     /// stripes of a policy with parity.
-    pub fn columns(&self, platform: &Platform, policy: Redundancy, cell: usize, data: &Bytes) -> Vec<Bytes> {
+    pub fn columns(&self, platform: &Platform, policy: Redundancy, cell: usize, pieces: &[Bytes]) -> Vec<Bytes> {
         let Redundancy::Erasure { data: k, parity: m } = policy else {
-            return vec![data.clone(); policy.shards()];
+            return vec![joined(pieces); policy.shards()];
         };
         let (coder, plain) = self.coders(k, m);
         let k = usize::from(k);
         let m = usize::from(m);
-        assert_eq!(data.len() % (k * cell), 0, "whole stripes only");
-        let len = data.len() / k;
-        let mut columns: Vec<Buffer> = (0..k)
-            .map(|column| {
-                let mut out = Buffer::stale(len);
-                gather(k, cell, column, data, &mut out);
-                out
-            })
-            .collect();
-        columns.extend((0..m).map(|_| Buffer::stale(len)));
+        let len = len_of(pieces) / k;
+        let mut columns = Vec::from_iter((0..k + m).map(|_| Buffer::stale(len)));
+        gather(cell, pieces, &mut columns[..k]);
         encode(&coder, k, &mut columns);
         let number = self.appends.get();
         self.appends.set(number + 1);

@@ -9,6 +9,7 @@
 //! A chunk stays pinned while extents in it may still be committed; when the last pin goes the
 //! metaserver is told that this session will not name it again.
 
+mod at_hand;
 mod grants;
 mod shard_appends;
 pub mod window;
@@ -35,6 +36,7 @@ use types::redundancy::{ChunkPolicy, Redundancy};
 use self::shard_appends::AppendFailure;
 use self::window::{Permit, Window};
 use super::parity::Parity;
+use super::pieces::len_of;
 use super::release::ReleaseQueue;
 use super::shards::Shards;
 use crate::meta::{MetaClient, MetaError, ReleasesChunks};
@@ -140,6 +142,10 @@ struct ChunkPool {
 }
 
 impl ChunkPool {
+    fn backs_off(&self, now: Instant) -> bool {
+        self.backoff_until.get().is_some_and(|until| now < until)
+    }
+
     /// Called when a chunk of `capacity` bytes is started: derives from the write rate how many chunks to keep ahead.
     fn begin(&self, now: Instant, capacity: u64) {
         let bytes = self.bytes.get();
@@ -182,10 +188,25 @@ impl Attempts {
 pub type RegistrationHook =
     Box<dyn Fn(Vec<ChunkEntry>, ChunkPolicy) -> std::pin::Pin<Box<dyn Future<Output = Result<(), MetaError>>>>>;
 
+/// What makes a writer that of a volume's journal.
+pub struct Registration {
+    pub hook: RegistrationHook,
+    /// The most logical bytes in a chunk.
+    pub chunk_max: u64,
+    /// Its stripes hold changes, as copies always do, and not moved data.
+    pub stripes_changes: bool,
+}
+
+impl Registration {
+    fn has_waiting_guest(&self, policy: Redundancy) -> bool {
+        self.stripes_changes || policy.needed() == 1
+    }
+}
+
 struct WriterState {
     /// Its writes free space, so they may use reserved space.
     reserve: bool,
-    registration: Option<(RegistrationHook, u64)>,
+    registration: Option<Registration>,
     meta: MetaClient,
     shards: Shards,
     pools: RefCell<BTreeMap<(Partition, ChunkPolicy), Rc<ChunkPool>>>,
@@ -222,15 +243,9 @@ impl ChunkWriter {
         ChunkWriter::build(false, None, meta, shards)
     }
 
-    /// A writer that registers each chunk with its owner before the first byte, and puts at most `chunk_max` logical
-    /// bytes in a chunk.
-    pub fn with_registration(
-        meta: MetaClient,
-        shards: Shards,
-        registration: RegistrationHook,
-        chunk_max: u64,
-    ) -> ChunkWriter {
-        ChunkWriter::build(false, Some((registration, chunk_max)), meta, shards)
+    /// A writer that registers each chunk with its owner before the first byte.
+    pub fn with_registration(meta: MetaClient, shards: Shards, registration: Registration) -> ChunkWriter {
+        ChunkWriter::build(false, Some(registration), meta, shards)
     }
 
     /// A writer for compaction: it may use the space that nearly full disks reserve for that.
@@ -238,12 +253,7 @@ impl ChunkWriter {
         ChunkWriter::build(true, None, meta, shards)
     }
 
-    fn build(
-        reserve: bool,
-        registration: Option<(RegistrationHook, u64)>,
-        meta: MetaClient,
-        shards: Shards,
-    ) -> ChunkWriter {
+    fn build(reserve: bool, registration: Option<Registration>, meta: MetaClient, shards: Shards) -> ChunkWriter {
         let state = Rc::new(WriterState {
             reserve,
             registration,
@@ -367,7 +377,7 @@ impl ChunkWriter {
         chunk_policy: impl Into<ChunkPolicy>,
         data: Bytes,
     ) -> Result<(Extent, Pin), WriteError> {
-        self.append_with(partition, chunk_policy.into(), data, self.0.reserve, Pacing::InTurn(None)).await
+        self.append_with(partition, chunk_policy.into(), vec![data], self.0.reserve, Pacing::InTurn(None)).await
     }
 
     /// Waits until an append of `len` bytes may begin. Unlike an append, this wait may be cancelled.
@@ -375,15 +385,15 @@ impl ChunkWriter {
         self.pool(partition, chunk_policy).window.enter(self.platform().clock(), len as u64).await
     }
 
-    /// Like [`ChunkWriter::append`], after [`ChunkWriter::wait_for_turn`].
+    /// Like [`ChunkWriter::append`], after [`ChunkWriter::wait_for_turn`]. Stripes are made of the pieces without joining them first.
     pub async fn append_in_turn(
         &self,
         partition: Partition,
         chunk_policy: ChunkPolicy,
-        data: Bytes,
+        pieces: Vec<Bytes>,
         turn: Permit,
     ) -> Result<(Extent, Pin), WriteError> {
-        self.append_with(partition, chunk_policy, data, self.0.reserve, Pacing::InTurn(Some(turn))).await
+        self.append_with(partition, chunk_policy, pieces, self.0.reserve, Pacing::InTurn(Some(turn))).await
     }
 
     /// Like [`ChunkWriter::append`], but ahead of those that wait for their turn. The caller limits what it has in flight.
@@ -393,7 +403,7 @@ impl ChunkWriter {
         chunk_policy: ChunkPolicy,
         data: Bytes,
     ) -> Result<(Extent, Pin), WriteError> {
-        self.append_with(partition, chunk_policy, data, self.0.reserve, Pacing::AtOnce).await
+        self.append_with(partition, chunk_policy, vec![data], self.0.reserve, Pacing::AtOnce).await
     }
 
     /// Like [`ChunkWriter::append`], for writes that eventually free space: they may use reserved space.
@@ -406,7 +416,7 @@ impl ChunkWriter {
         chunk_policy: ChunkPolicy,
         data: Bytes,
     ) -> Result<(Extent, Pin), WriteError> {
-        self.append_with(partition, chunk_policy, data, true, Pacing::InTurn(None)).await
+        self.append_with(partition, chunk_policy, vec![data], true, Pacing::InTurn(None)).await
     }
 
     #[boxed(?Send)]
@@ -414,11 +424,12 @@ impl ChunkWriter {
         &self,
         partition: Partition,
         chunk_policy: ChunkPolicy,
-        data: Bytes,
+        pieces: Vec<Bytes>,
         reserve: bool,
         pacing: Pacing,
     ) -> Result<(Extent, Pin), WriteError> {
-        assert!(data.len() / chunk_policy.policy.needed() <= APPEND_MAX, "more than an append takes");
+        let len = len_of(&pieces);
+        assert!(len / chunk_policy.policy.needed() <= APPEND_MAX, "more than an append takes");
         let clock = self.platform().clock().clone();
         let began = if let Pacing::InTurn(Some(turn)) = &pacing { turn.asked } else { clock.now() };
         let mut attempts = Attempts { reserve, pacing, deadline: began + PATIENCE, waited_for_room: Duration::ZERO };
@@ -426,30 +437,18 @@ impl ChunkWriter {
         let mut columns: Option<((Redundancy, usize), Vec<Bytes>)> = None;
         let mut given_up = 0u32;
         loop {
-            let (open, turn) = self.chunk_in_turn(&pool, data.len() as u64, &mut attempts).await?;
+            let (open, turn) = self.chunk_in_turn(&pool, len as u64, &mut attempts).await?;
             let policy = open.redundancy;
             if columns.as_ref().is_none_or(|(layout, _)| *layout != (policy, open.cell)) {
-                columns = Some(((policy, open.cell), self.0.parity.columns(self.platform(), policy, open.cell, &data)));
+                columns =
+                    Some(((policy, open.cell), self.0.parity.columns(self.platform(), policy, open.cell, &pieces)));
             }
             let Some((_, payloads)) = &columns else { continue };
-            let offset = open.used.get();
-            // Nothing was awaited since the chunk was chosen, so it must still have room.
-            assert!(offset + data.len() as u64 <= open.capacity, "append beyond the chunk's capacity");
-            open.used.set(offset + data.len() as u64);
-            pool.bytes.set(pool.bytes.get() + data.len() as u64);
-            let shard_offset = offset / policy.needed() as u64;
             let AppendFailure { why, is_sealed, is_full } =
-                match self.append_all(&open, shard_offset, payloads, reserve).await {
-                    Ok(()) => {
-                        turn.inspect(|turn| turn.note_stored(clock.now()));
-                        let extent = Extent { logical: 0, chunk: ChunkId(open.chunk), offset, len: data.len() as u64 };
-                        return Ok((extent, Pin(open)));
-                    }
+                match self.append_to(&pool, &open, len as u64, payloads, reserve, turn).await {
+                    Ok(extent) => return Ok((extent, Pin(open))),
                     Err(failed) => failed,
                 };
-            drop(turn);
-            tracing::debug!(chunk = %ChunkId(open.chunk), %why, "chunk given up, going on in another one");
-            self.give_up(&pool, &open);
             if attempts.are_over(clock.now()) {
                 return Err(WriteError::Unavailable(why));
             }
@@ -465,6 +464,31 @@ impl ChunkWriter {
             }
             given_up += 1;
         }
+    }
+
+    /// One attempt with `len` logical bytes. Nothing may have been awaited since the chunk was chosen. A failure gives the chunk up.
+    async fn append_to(
+        &self,
+        pool: &ChunkPool,
+        open: &Rc<OpenChunk>,
+        len: u64,
+        payloads: &[Bytes],
+        reserve: bool,
+        turn: Option<Permit>,
+    ) -> Result<Extent, AppendFailure> {
+        let offset = open.used.get();
+        assert!(offset + len <= open.capacity, "append beyond the chunk's capacity");
+        open.used.set(offset + len);
+        pool.bytes.set(pool.bytes.get() + len);
+        let shard_offset = offset / open.redundancy.needed() as u64;
+        if let Err(failed) = self.append_all(open, shard_offset, payloads, reserve).await {
+            drop(turn);
+            tracing::debug!(chunk = %ChunkId(open.chunk), why = %failed.why, "chunk given up, going on in another one");
+            self.give_up(pool, open);
+            return Err(failed);
+        }
+        turn.inspect(|turn| turn.note_stored(self.platform().clock().now()));
+        Ok(Extent { logical: 0, chunk: ChunkId(open.chunk), offset, len })
     }
 
     /// Waits for the turn of an attempt and then chooses its chunk, so that no offset is held during the wait.

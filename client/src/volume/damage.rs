@@ -124,7 +124,7 @@ impl VolumeDamage {
         losses: &Losses,
     ) -> Result<(), VolumeError> {
         for one in chunks(&context.meta, row.id()).await? {
-            if !losses.contains_key(&one.chunk) || one.row.is_dropped() || one.row.order < row.from_order {
+            if !losses.contains_key(&one.chunk) || one.row.is_dropped() || !row.replays(&one.row) {
                 continue;
             }
             if one.row.is_for_moves {

@@ -9,11 +9,12 @@ use bytes::Bytes;
 use platform::injected::InjectedBug;
 use proto::disk::journal::{Entry, EntryKind};
 
-use super::device::Volume;
+use super::device::{Volume, VolumeState};
 use super::error::VolumeError;
-use super::index::Index;
 use super::index::mapped::PagePin;
+use super::index::{Index, ReplayStart};
 use super::write_path::range_locks::RangeGuard;
+use super::write_path::stripe_cut::Cut;
 use super::write_path::write_queue::{CompletedRecord, QueuedChange, TOGETHER_MAX, Wait};
 
 /// Smaller changes are refused in an index page that is already too fragmented.
@@ -64,7 +65,8 @@ impl Volume {
 
     /// Starts records after the other ready tasks have run, so that requests that arrived together share one.
     fn pump_soon(&self) {
-        if self.0.queue.has_batch() {
+        // A record of stripes should also see the further pieces of its request.
+        if self.0.queue.has_batch() && self.0.journal.stripes.room().is_none() {
             self.pump();
         } else if self.0.queue.schedule() {
             let this = self.clone();
@@ -90,13 +92,17 @@ impl Volume {
 
     /// Begins the records that are due.
     fn pump(&self) {
-        while let Some((sequence, changes)) = self.0.queue.next_record(self.0.journal.record_max()) {
-            self.begin(sequence, changes);
+        let VolumeState { queue, journal, .. } = &*self.0;
+        let room = journal.stripes.room();
+        while queue.is_record_due(room) {
+            let cut = room.and_then(|room| queue.cut(room)).filter(|cut| journal.stripes.is_ready(cut.len));
+            let (sequence, changes) = cut.map_or_else(|| queue.take(journal.record_max()), |cut| queue.take_cut(cut));
+            self.begin(sequence, changes, cut);
         }
     }
 
     /// Appends a record in a task of its own, so that it completes even if its clients disconnect.
-    fn begin(&self, sequence: u64, changes: Vec<QueuedChange>) {
+    fn begin(&self, sequence: u64, changes: Vec<QueuedChange>, cut: Option<Cut>) {
         let begun = self.0.platform.clock().now();
         let this = self.clone();
         let entries = changes.iter().map(|change| change.entry).collect();
@@ -104,7 +110,11 @@ impl Volume {
         let acknowledged = self.0.queue.acknowledged(self.0.checkpointer.saved().unwrap_or(0));
         let record = self.0.journal.record_of_changes(sequence, acknowledged, entries, data);
         self.0.platform.tasks().spawn(async move {
-            let result = this.0.journal.append(record).await.map_err(|error| {
+            let appended = match cut {
+                Some(cut) => Box::pin(this.0.journal.append_striped(record, cut.len)).await,
+                None => this.0.journal.append(record).await,
+            };
+            let result = appended.map_err(|error| {
                 let stop_reason = this.ended();
                 let error = stop_reason.unwrap_or_else(|| VolumeError::from(error));
                 if matches!(error, VolumeError::Fenced(_)) {
@@ -137,7 +147,7 @@ impl Volume {
     }
 
     fn apply(&self, record: &CompletedRecord, chunk: u64, offset: u64) {
-        let order = self.0.orders.borrow().get(&chunk).copied();
+        let order = self.0.orders.borrow().get(&chunk).copied().filter(|_| !self.0.journal.stripes.chunks.has(chunk));
         self.0.queue.note_applied(record, order, self.0.platform.clock().now());
         let entries: Vec<Entry> = record.changes.iter().map(|change| change.entry).collect();
         apply_record(&mut self.0.map.index.borrow_mut(), &entries, 0, chunk, offset);
@@ -147,18 +157,27 @@ impl Volume {
         }
     }
 
-    /// The journal order at which a replay must start: every record in a chunk of a lower order is already in the
-    /// index.
-    pub(crate) fn replay_order(&self) -> u64 {
-        if self.0.platform.injected(InjectedBug::VolumeTrimmedEarly) {
-            return self.0.orders.borrow().values().max().map_or(0, |order| order + 1);
+    /// Where a replay must start: every record in a chunk of a lower order is already in the index.
+    pub(crate) fn replay_start(&self) -> ReplayStart {
+        let VolumeState { queue, journal, platform, .. } = &*self.0;
+        let orders = self.0.orders.borrow();
+        let behind_all = || orders.values().max().map_or(0, |order| order + 1);
+        if platform.injected(InjectedBug::VolumeTrimmedEarly) {
+            return ReplayStart { copies: behind_all(), stripes: behind_all() };
         }
         // A later record can be in an earlier chunk: completed there if that chunk failed afterwards, or still in
         // flight if one of its disks turned slow and newer appends moved on to later chunks.
-        let orders = self.0.orders.borrow();
-        let unsettled = self.0.queue.unapplied_chunks().into_iter().chain(self.0.journal.open_for_changes());
-        let unsettled = unsettled.filter_map(|chunk| orders.get(&chunk).copied());
-        unsettled.chain([self.0.queue.applied_order()]).min().unwrap_or(0)
+        let unsettled = queue.unapplied_chunks().into_iter().chain(journal.open_for_changes());
+        let unsettled = unsettled.chain(journal.stripes.open());
+        let mut start = ReplayStart { copies: queue.applied_order(), stripes: journal.stripes.chunks.next_order() };
+        for (chunk, order) in unsettled.filter_map(|chunk| orders.get_key_value(&chunk)) {
+            let of_its_kind = if journal.stripes.chunks.has(*chunk) { &mut start.stripes } else { &mut start.copies };
+            *of_its_kind = (*of_its_kind).min(*order);
+        }
+        if platform.injected(InjectedBug::StripesReplayedLikeCopies) {
+            start.stripes = start.copies;
+        }
+        start
     }
 }
 

@@ -123,6 +123,10 @@ mistakes! {
     VolumeReadUnconfirmed = "volume-read-unconfirmed",
     /// A checkpoint of a volume takes every record up to now for one that is in its index.
     VolumeTrimmedEarly = "volume-trimmed-early",
+    /// A replay of a volume's journal starts in its chunks of stripes at the same order as in its chunks of copies.
+    StripesReplayedLikeCopies = "stripes-replayed-like-copies",
+    /// The new owner of a volume seals the journal's chunks of copies, and not those of stripes.
+    StripesNotSealed = "stripes-not-sealed",
     /// Locks and lifecycle rules end by the leader's wall clock.
     PeriodsByWallClock = "periods-by-wall-clock",
     /// A version is removed without a look at its lock.

@@ -47,10 +47,11 @@
 //! | 39 | edits name the tags and grants that they were judged on; names of those who sign in are bound; a drill has its own count of each quota; accounts have shares of event queues and streams; an undone transfer of a volume frees its chunks |
 //! | 40 | restores of cold data are queued by account; a session goes on after any number of commands that never reached the log |
 //! | 41 | lasting opens and share denials of NFS clients are stored, and keep deleted files, which count against quotas; a client has several sessions at one gateway; the small pieces of a file go to a remote as one blob, and a copy by S3 shares cold pieces |
+//! | 42 | large changes of a volume go straight into stripes; an object whose bytes change loses the MD5 that rclone keeps |
 
 pub const FIRST: u64 = 1;
 /// The level of this version.
-pub const CURRENT: u64 = 41;
+pub const CURRENT: u64 = 42;
 /// From this level on chunks are transcoded, redundancy can be changed and buckets go to the trash.
 pub const TRANSCODE: u64 = 2;
 /// From this level on there are volumes.
@@ -228,5 +229,9 @@ pub const SKIPPED_SEQUENCES: u64 = 40;
 pub const NFS_OPENS: u64 = 41;
 /// From this level on the small pieces of a file go to a remote as one blob, and a copy by S3 shares the pieces of a cold file.
 pub const SHARED_COLD_BYTES: u64 = 41;
+/// From this level on large changes of a volume go straight into stripes. Programs of this level replay them.
+pub const STRIPED_CHANGES: u64 = 42;
+/// From this level on an object whose bytes change loses [the MD5 that rclone keeps](crate::object_edits::MD5_OF_RCLONE).
+pub const NO_STALE_MD5: u64 = 42;
 /// The feature level that is assumed for a mount which does not report one. Only one release had such mounts.
 pub const OF_FIRST_MOUNTS: u64 = 12;

@@ -12,6 +12,9 @@ use crate::version::VersionRef;
 
 /// An object in a flat bucket takes appends until it has this many blobs, which is S3's limit of parts.
 pub const BLOBS_MAX: usize = 10_000;
+/// The user metadata in which rclone keeps the MD5 of an object whose ETag is none. It goes when the bytes change, or rclone would call
+/// the object corrupted.
+pub const MD5_OF_RCLONE: &str = "md5chksum";
 
 /// The current object of a key, as the sender has read it.
 #[derive(Clone, PartialEq, Eq, Message)]

@@ -185,11 +185,13 @@ operations! {
             VolumeNamed(&body.name).removing(Removal::Dataset);
         PurgeVolume(volume::PurgeVolume) = 62 => FIRST, LEADER, ALWAYS, NoDataset;
         ResizeVolume(volume::ResizeVolume) = 63 as body => FIRST, AND_HOSTS, ALWAYS, VolumeNamed(&body.name);
-        AttachVolume(volume::AttachVolume) = 64 as body => FIRST, AND_HOSTS, ALWAYS,
+        AttachVolume(volume::AttachVolume) = 64 as body => level_of_stripes(body.replays_stripes), AND_HOSTS, ALWAYS,
             if body.for_mirror || body.for_maintenance { Changes::BackgroundOwner(body) } else { VolumeNamed(&body.name) };
         DetachVolume(volume::DetachVolume) = 65 => FIRST, AND_HOSTS, ALWAYS, NoDataset;
-        TakeChunks(volume::TakeChunks) = 66 => FIRST, AND_HOSTS, ALWAYS, NoDataset;
-        Checkpoint(volume::Checkpoint) = 67 => FIRST, AND_HOSTS, ALWAYS, NoDataset;
+        TakeChunks(volume::TakeChunks) = 66 as body => level_of_stripes(body.is_for_striped_changes), AND_HOSTS, ALWAYS,
+            NoDataset;
+        Checkpoint(volume::Checkpoint) = 67 as body => level_of_stripes(body.stripes_from_order.is_some()), AND_HOSTS,
+            ALWAYS, NoDataset;
         WantSnapshot(volume::WantSnapshot) = 68 as body => level::SNAPSHOTS, MEMBERS, ALWAYS, VolumeNamed(&body.name);
         TakeSnapshot(volume::TakeSnapshot) = 69 as body => level::SNAPSHOTS, AND_HOSTS, ALWAYS,
             if body.request == 0 { VolumeNamed(&body.name) } else { NoDataset };
@@ -378,6 +380,10 @@ fn changes_of_tree(body: &change::ChangeTree) -> Changes<'_> {
         Some(Change::Join(_) | Change::ReturnDelegations(_) | Change::NoteSaved(_)) => NoDataset,
         _ => Bucket(body.bucket()),
     }
+}
+
+fn level_of_stripes(concerns_stripes: bool) -> u64 {
+    if concerns_stripes { level::STRIPED_CHANGES } else { FIRST }
 }
 
 fn level_of_quota(body: &bucket::SetQuota) -> u64 {

@@ -279,7 +279,7 @@ fn golden_bytes_of_a_request_and_a_refusal() {
 #[test]
 fn golden_bytes_of_volume_rows() {
     assert_golden(VolumeChunkRow { order: 3, bytes: 128 << 20, ..VolumeChunkRow::default() }, "08031080808040");
-    let dropped = VolumeChunkRow { order: 3, bytes: 1, born: 4, dropped: 5, is_for_moves: false };
+    let dropped = VolumeChunkRow { order: 3, bytes: 1, born: 4, dropped: 5, ..VolumeChunkRow::default() };
     assert_golden(dropped, "0803100118042005");
     let volume = VolumeRow {
         id: (1 << 48) | 2,

@@ -15,6 +15,7 @@ use std::ops::Range;
 use proto::counter::StoredCounter;
 use proto::level;
 use proto::meta::NewBody;
+use proto::object_edits::MD5_OF_RCLONE;
 use proto::tree::change::{Allocate, Caller, Changed, Rewrite, Write};
 use proto::tree::errno::Errno;
 use proto::tree::query::{FileMap, Span};
@@ -23,7 +24,7 @@ use proto::tree::rows::{Piece, Usage};
 use crate::inode::{self, Inode};
 use crate::rows::{Result, require};
 use crate::store::{self, Tree, Version};
-use crate::{access, keys, mode, security, usage};
+use crate::{access, keys, mode, security, usage, xattrs};
 
 /// The largest file: 1 PiB.
 pub const FILE_SIZE_MAX: u64 = 1 << 50;
@@ -228,10 +229,22 @@ pub(crate) fn set_new_content(tree: &mut Tree<'_>, file: &mut Inode, size: u64) 
     }
     file.node.attributes.size = size;
     file.mark_modified(tree);
+    forget_bytes(tree, file)
+}
+
+/// Drops what S3 and its clients knew of a file's bytes, which have changed. The caller saves the inode.
+fn forget_bytes(tree: &mut Tree<'_>, file: &mut Inode) -> Result<()> {
     if let Some(object) = &mut file.node.object {
         object.etag.clear();
         object.checksums.clear();
         object.checksum_type.clear();
+    }
+    // `cp -a` also gives it to files that S3 has never seen.
+    if file.node.xattr_name_bytes > 0 && tree.rows.feature_level() >= level::NO_STALE_MD5 {
+        let md5 = [xattrs::USER, MD5_OF_RCLONE.as_bytes()].concat();
+        if xattrs::get(tree, file, &md5)?.is_some() {
+            xattrs::remove(tree, file, &md5)?;
+        }
     }
     if std::mem::take(&mut file.node.has_parts) {
         tree.delete(&file.key(keys::PARTS))?;

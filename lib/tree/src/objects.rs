@@ -15,9 +15,9 @@ use crate::inode::{self, Inode, ROOT};
 use crate::rows::{Result, require};
 use crate::store::Tree;
 use crate::valid_names;
+use crate::xattrs::USER;
 use crate::{content, directory, keys, mode, names, security, time, usage, xattrs};
 
-const USER: &[u8] = b"user.";
 /// Bytes of attributes that are shown as user metadata: clients refuse long headers.
 const METADATA_BYTES_MAX: usize = 8 << 10;
 /// The most directories that the deletion of a bucket looks at.

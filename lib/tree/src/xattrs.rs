@@ -12,6 +12,8 @@ use crate::rows::{Result, require};
 use crate::store::Tree;
 use crate::{keys, security};
 
+/// The namespace that S3 shows as user metadata.
+pub(crate) const USER: &[u8] = b"user.";
 const NAME_LEN_MAX: usize = 255;
 /// Linux's limit for a value and for the list of names.
 const LEN_MAX: usize = 64 << 10;

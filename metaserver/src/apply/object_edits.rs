@@ -1,12 +1,12 @@
 //! Renames of objects, and appends to them. Neither moves a stored byte.
 
 use platform::injected::InjectedBug;
-use proto::keys;
-use proto::object_edits::{AppendObject, BLOBS_MAX, RenameObject, SeenObject};
+use proto::object_edits::{AppendObject, BLOBS_MAX, MD5_OF_RCLONE, RenameObject, SeenObject};
 use proto::refusal::Refusal;
 use proto::remote::replication::REPLICA_FIELD;
 use proto::rows::{BucketKind, BucketRow, MetaRow, ObjectRow, Versioning};
 use proto::version::{NULL, SHARED_BLOBS_MAX};
+use proto::{keys, level};
 
 use super::bucket_rows::{BucketRows, StoredVersion};
 use super::buckets::bucket_row;
@@ -79,6 +79,9 @@ pub(super) fn append(txn: &mut Txn<'_>, env: &Env, body: &AppendObject) -> Appli
     row.meta = MetaRow { etag: body.etag.clone(), checksums: body.checksums.clone(), upload: 0, ..row.meta };
     if row.meta.checksums.is_empty() {
         row.meta.checksum_type.clear();
+    }
+    if env.level >= level::NO_STALE_MD5 {
+        row.meta.user.retain(|pair| pair.name != MD5_OF_RCLONE);
     }
     BucketRows::change(txn, env, &bucket, |rows| rows.rewrite(old, |version| version.row = row.clone()))?;
     Ok(brief_outcome(row))

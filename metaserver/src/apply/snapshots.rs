@@ -445,6 +445,7 @@ pub(super) fn return_to(txn: &mut Txn<'_>, env: &Env, row: &mut VolumeRow, snaps
     }
     tick(env, row);
     row.resumable_epoch = None;
+    row.stripes_from_order = None;
     row.root = snapshot.root.clone();
     row.used = snapshot.used;
     row.doubtful_bytes = snapshot.doubtful_bytes;

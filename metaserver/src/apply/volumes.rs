@@ -272,6 +272,13 @@ pub(super) fn attach(txn: &mut Txn<'_>, env: &Env, body: &AttachVolume) -> Appli
     if env.level >= level::SNAPSHOTS && body.only_epoch > 0 && !row.can_resume(body.only_epoch) {
         return refuse(Refusal::VolumeFenced, format!("volume {} was attached by {} since", row.name, row.owner));
     }
+    if row.stripes_from_order.is_some() && !body.replays_stripes {
+        let text = format!(
+            "volume {} has writes in stripes, which this version of bixi cannot replay. Upgrade bixi on this machine",
+            row.name
+        );
+        return refuse(Refusal::VolumeBusy, text);
+    }
     if txn.injected(InjectedBug::ExportEndsWithEpoch) {
         export_rows::finish_closing(txn, &mut row, |_| true)?;
     }
@@ -311,6 +318,10 @@ pub(super) fn detach(txn: &mut Txn<'_>, env: &Env, body: &DetachVolume) -> Appli
     row.is_maintained = false;
     row.is_untidy = body.is_untidy;
     row.clean = env.level >= level::SNAPSHOTS && row.sequence == body.sequence;
+    if row.clean && row.stripes_from_order.take().is_some() {
+        // An older program may attach it again. From the start in the copies it would read all stripes since then.
+        row.from_order = row.next_order;
+    }
     row.wanted.clear();
     row.wanted_size = None;
     save(txn, env, &mut row);
@@ -337,7 +348,13 @@ pub(super) fn take_chunks(txn: &mut Txn<'_>, env: &Env, body: &TakeChunks) -> Ap
         chunk.stays_plain = env.level >= level::COMPRESSION && (row.stays_plain || row.encryption.is_some());
         txn.put(keys::chunk(id), &chunk);
         let is_for_moves = body.is_for_moves && env.level >= level::BOUNDED_DAMAGE;
-        txn.put(key, &VolumeChunkRow { order: row.next_order, bytes: chunk.capacity, born, dropped: 0, is_for_moves });
+        let is_for_striped_changes = body.is_for_striped_changes;
+        let order = row.next_order;
+        txn.put(
+            key,
+            &VolumeChunkRow { order, bytes: chunk.capacity, born, dropped: 0, is_for_moves, is_for_striped_changes },
+        );
+        row.stripes_from_order = row.stripes_from_order.or(is_for_striped_changes.then_some(order));
         row.next_order += 1;
     }
     save(txn, env, &mut row);
@@ -380,6 +397,8 @@ pub(super) fn checkpoint(txn: &mut Txn<'_>, env: &Env, body: &Checkpoint) -> App
         row.was_in_doubt |= body.doubtful_bytes > 0;
     }
     row.from_order = body.from_order;
+    // The index may be of a moment before the first chunk of stripes was taken.
+    row.stripes_from_order = row.stripes_from_order.map(|order| order.max(body.stripes_from_order.unwrap_or(order)));
     if row.base.is_some() && env.level >= level::FLATTEN {
         row.is_alone = body.is_alone;
         row.borrowed = body.borrowed;

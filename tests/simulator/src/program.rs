@@ -52,6 +52,9 @@ struct Args {
     /// Run the volume workload in every seed, and less of the others.
     #[arg(long)]
     volumes: bool,
+    /// The same with erasure coding, and with writes that are large enough to go straight into stripes.
+    #[arg(long)]
+    stripes: bool,
     /// Let every client mount a tree bucket, and run less of the other workloads.
     #[arg(long)]
     files: bool,
@@ -146,7 +149,8 @@ impl Args {
             injected: self.injected.clone(),
             profile,
             trace_events,
-            volumes: self.volumes,
+            volumes: self.volumes || self.stripes,
+            stripes: self.stripes,
             files: self.files,
             versions: self.versions,
             edits: self.edits,
@@ -168,6 +172,7 @@ impl Args {
     fn workload_variables(&self) -> String {
         let workloads = [
             (self.volumes, " VOLUMES=1"),
+            (self.stripes, " STRIPES=1"),
             (self.files, " FILES=1"),
             (self.versions, " VERSIONS=1"),
             (self.edits, " EDITS=1"),
@@ -427,6 +432,7 @@ fn finish(sum: &Sum, took: Duration, args: &Args) -> i32 {
         || never == 0
         || !args.injected.is_empty()
         || args.volumes
+        || args.stripes
         || args.files
         || args.versions
         || args.edits

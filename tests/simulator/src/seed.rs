@@ -43,6 +43,8 @@ pub struct Options {
     pub trace_events: usize,
     /// Always run the volume workload, and less of the others.
     pub volumes: bool,
+    /// Give those volumes erasure coding and large writes.
+    pub stripes: bool,
     /// Run the file workload, and less of the others.
     pub files: bool,
     /// Run the workload of versions, locks and lifecycle rules, and less of the others.
@@ -167,6 +169,9 @@ pub fn run(seed: u64, options: &Options) -> Report {
             shape.draw_compression();
             shape.scarcity = Scarcity::draw(seed);
         }
+    }
+    if options.stripes {
+        shape.have_large_volume_writes();
     }
     if options.files {
         shape.have_files();

@@ -378,6 +378,9 @@ impl Shape {
         let volume = Draw::new(seed ^ 0x766f_6c73);
         if volumes || shape.level == level::CURRENT && volume.chance(0.25) {
             shape.have_volumes(&volume, volumes);
+            if policy.needed() > 1 && Draw::new(seed ^ 0x6c61_7267).chance(if volumes { 0.8 } else { 0.3 }) {
+                shape.have_large_volume_writes();
+            }
         }
         // Many short seeds find more bugs than a few long ones, so most do little more than the minimum.
         if Draw::new(seed ^ 0x6465_6e73).chance(0.85) {
@@ -422,6 +425,17 @@ impl Shape {
         if above_all {
             self.reduce_other_work();
         }
+    }
+
+    /// The policy has stripes, and the writes to volumes are large enough to fill them.
+    pub(crate) fn have_large_volume_writes(&mut self) {
+        if self.policy.needed() == 1 {
+            self.policy = Redundancy::Erasure { data: 2, parity: 1 };
+            // The operator may go down to two copies and then drain one of three disks, but the seed's clients keep their policy.
+            self.rates.drain = self.rates.drain.filter(|_| self.layout.chunkservers() > self.policy.shards());
+        }
+        self.cell_size = self.cell_size.min(16 << 10);
+        self.work.volumes.iter_mut().for_each(VolumeWork::write_large);
     }
 
     /// Adds slow and hanging disks, and slow and cut links, each to some of the seeds.

@@ -76,6 +76,8 @@ pub const VOLUMES: &[&str] = &[
     "volume is taken over with writes under way",
     "volume journal is sealed",
     "volume range is defragmented",
+    "volume record goes straight into stripes",
+    "volume record goes to copies after its stripes have failed",
     "volume replay goes on behind a snapshot",
     "volume snapshot is taken",
     "volume snapshots are compared",

@@ -259,6 +259,15 @@ pub fn uncover(shape: &mut Shape, bug: InjectedBug) {
                 work.hold = Duration::from_secs(2);
             });
         }
+        InjectedBug::StripesReplayedLikeCopies | InjectedBug::StripesNotSealed => {
+            shape.rates = Rates { owner: often(3), ..Rates::default() };
+            shape.policy = Redundancy::Erasure { data: 2, parity: 1 };
+            volumes(shape, |work| {
+                (work.force, work.clients, work.pace.chunk_len) = (1.0, 3, 256 << 10);
+                work.think = Duration::from_millis(30);
+            });
+            shape.have_large_volume_writes();
+        }
         InjectedBug::VolumeFreezeLate => {
             shape.rates.owner = often(2);
             volumes(shape, |work| {

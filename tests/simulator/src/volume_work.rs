@@ -6,6 +6,7 @@ use client::volume::MaintenanceConfig;
 use crypto::suite::Suite;
 
 use crate::draw::Draw;
+use crate::history::volumes::Geometry;
 
 #[derive(Clone, Debug)]
 pub struct VolumeWork {
@@ -25,6 +26,7 @@ pub struct VolumeWork {
     pub pace: MaintenanceConfig,
     /// What the first volume is encrypted by, and the second.
     pub ciphers: [Option<Suite>; 2],
+    pub geometry: Geometry,
 }
 
 impl VolumeWork {
@@ -53,6 +55,16 @@ impl VolumeWork {
                 reads_per_mib_max: draw.between(1, 5) as usize,
             },
             ciphers: [cipher(), cipher()],
+            geometry: Geometry::TINY,
         }
+    }
+
+    /// Half of a chunk must take a large write. Checkpoints stay about as frequent, since each write has eight times the bytes.
+    pub fn write_large(&mut self) {
+        if std::mem::replace(&mut self.geometry, Geometry::BLOCKS) == Geometry::BLOCKS {
+            return;
+        }
+        self.pace.chunk_len *= if self.pace.chunk_len < 1 << 20 { 4 } else { 1 };
+        self.pace.due_bytes *= 4;
     }
 }

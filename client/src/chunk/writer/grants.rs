@@ -12,7 +12,7 @@ use rpc::request::carried;
 use tokio::sync::Notify;
 use types::redundancy::{ChunkPolicy, Redundancy};
 
-use super::{ChunkPool, ChunkWriter, OpenChunk, WriteError};
+use super::{ChunkPool, ChunkWriter, OpenChunk, Registration, WriteError};
 use crate::meta::MetaError;
 use crate::meta::grants::Avoid;
 
@@ -146,23 +146,24 @@ impl ChunkWriter {
         pool.granted.notify_waiters();
     }
 
-    /// How many registered chunks to keep ahead. One is enough for stripes, which only background work writes.
-    fn wanted(pool: &ChunkPool) -> usize {
-        match pool.chunk_policy.policy {
-            Redundancy::Copies(_) => pool.ahead_target.get(),
-            Redundancy::Erasure { .. } => 1,
-        }
+    /// How many registered chunks to keep ahead. One is enough for background work.
+    fn wanted(&self, pool: &ChunkPool) -> usize {
+        if self.has_waiting_guest(pool.chunk_policy.policy) { pool.ahead_target.get() } else { 1 }
+    }
+
+    pub(super) fn has_waiting_guest(&self, policy: Redundancy) -> bool {
+        self.0.registration.as_ref().is_some_and(|registration| registration.has_waiting_guest(policy))
     }
 
     /// Whether fewer chunks are granted in advance than the target.
     fn is_short(&self, pool: &ChunkPool, open: &OpenChunk) -> bool {
         let now = self.platform().clock().now();
         let ahead = pool.ahead.borrow().len();
-        let backs_off = pool.backoff_until.get().is_some_and(|until| now < until);
+        let backs_off = pool.backs_off(now);
         match self.0.registration {
             None => ahead == 0 && open.used.get() > open.capacity / 2,
             // Refill in batches, not one by one.
-            Some(_) => !backs_off && ahead < Self::wanted(pool).saturating_sub(Self::wanted(pool) / 4),
+            Some(_) => !backs_off && ahead < self.wanted(pool).saturating_sub(self.wanted(pool) / 4),
         }
     }
 
@@ -176,7 +177,7 @@ impl ChunkWriter {
         let for_free_space = pool.reserve.take();
         let count = match self.0.registration {
             Some(_) if !for_free_space => {
-                Self::wanted(pool).saturating_sub(pool.ahead.borrow().len()).clamp(1, GRANT_MAX)
+                self.wanted(pool).saturating_sub(pool.ahead.borrow().len()).clamp(1, GRANT_MAX)
             }
             _ => 1,
         };
@@ -196,7 +197,7 @@ impl ChunkWriter {
                 Err(error) => Err(error),
             };
             let granted = match (&this.0.registration, granted) {
-                (Some((registration, _)), Ok(chunks)) => match registration(chunks.clone(), pool.chunk_policy).await {
+                (Some(Registration { hook, .. }), Ok(chunks)) => match hook(chunks.clone(), pool.chunk_policy).await {
                     Ok(()) => Ok(chunks),
                     Err(error) => {
                         for entry in chunks {
@@ -249,7 +250,7 @@ impl ChunkWriter {
             capacity: entry
                 .row
                 .capacity
-                .min(self.0.registration.as_ref().map_or(u64::MAX, |(_, chunk_max)| *chunk_max)),
+                .min(self.0.registration.as_ref().map_or(u64::MAX, |registration| registration.chunk_max)),
             redundancy: entry.row.redundancy.policy().unwrap_or(chunk_policy.policy),
             tolerated: RefCell::new(
                 entry.row.shards.iter().map(|shard| shard.disk).filter(|disk| slow.contains(disk)).collect(),

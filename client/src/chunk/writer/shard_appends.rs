@@ -77,8 +77,7 @@ impl ChunkWriter {
         }
         let peers = self.0.meta.peers();
         let watch = &peers.watch();
-        let is_of_guest = self.0.registration.is_some() && open.redundancy.needed() == 1;
-        let class = is_of_guest.then_some(TrafficClass::VolumeWrites);
+        let class = self.has_waiting_guest(open.redundancy).then_some(TrafficClass::VolumeWrites);
         let options = CallOptions { watch: Some(watch), class, reserve, ..peers.new_request().into() };
         let answers = &Answers::default();
         let calls = open.shards.iter().map(|shard| async move {

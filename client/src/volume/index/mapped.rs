@@ -85,7 +85,11 @@ impl Mapped {
         if reads.is_empty() {
             return Ok(Buffer::zeros(len as usize));
         }
-        let mut out = Buffer::zeroed(len as usize);
+        assert_eq!(pieces.iter().map(|piece| piece.len).sum::<u64>(), len, "stale bytes would be returned");
+        let mut out = Buffer::stale(len as usize);
+        for hole in pieces.iter().filter(|piece| piece.at.is_none()) {
+            out[(hole.start - start) as usize..][..hole.len as usize].fill(0);
+        }
         let mut batch_len = 0;
         let ends_batch = |read: &ChunkRead| {
             batch_len += read.len;

@@ -151,8 +151,16 @@ struct Frozen {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Moment {
     pub sequence: u64,
-    /// Chunks of a lower order than this hold no record after this moment, so a replay can start here.
-    pub from_order: u64,
+    pub replay_start: ReplayStart,
+}
+
+/// For each kind of chunk, an order below which none holds a record after a moment.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct ReplayStart {
+    /// It also counts for chunks of moved data.
+    pub copies: u64,
+    /// For the chunks that take changes as stripes.
+    pub stripes: u64,
 }
 
 impl Page {

@@ -101,7 +101,7 @@ fn story(seed: u64, steps: u64) {
                 assert_eq!(index.set_moved(old, BASE + from, len, chunk + 10, offset), moved);
             }
             9 => {
-                index.freeze(Moment { sequence: step, from_order: 0 });
+                index.freeze(Moment { sequence: step, ..Moment::default() });
                 saved.push_back((step, model.clone()));
             }
             10 => {
@@ -150,7 +150,7 @@ fn page_that_could_not_be_stored_is_stored_as_it_was() {
     let mut index = Index::default();
     index.set(0, 10, 1, 0);
     index.set(PAGE_SPAN, 10, 1, 10);
-    index.freeze(Moment { sequence: 7, from_order: 3 });
+    index.freeze(Moment { sequence: 7, ..Moment::default() });
     let (_, page) = index.next_page().expect("page");
     let page = page.expect("not empty");
     index.set(0, 5, 2, 0);
@@ -173,9 +173,9 @@ fn page_that_could_not_be_stored_is_stored_as_it_was() {
 fn page_touched_between_two_moments_is_stored_as_it_was_at_the_first() {
     let mut index = Index::default();
     index.set(0, 10, 1, 0);
-    index.freeze(Moment { sequence: 1, from_order: 0 });
+    index.freeze(Moment { sequence: 1, ..Moment::default() });
     index.touch(0);
-    index.freeze(Moment { sequence: 2, from_order: 0 });
+    index.freeze(Moment { sequence: 2, ..Moment::default() });
     index.set(0, 10, 2, 0);
     let (_, page) = index.next_page().expect("page");
     assert_eq!(page.expect("not empty").chunks, [1]);

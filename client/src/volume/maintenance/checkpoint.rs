@@ -7,6 +7,7 @@ use bytes::Bytes;
 use platform::buffer::Buffer;
 use proto::disk::journal::record_kind;
 use proto::keys::partition_of;
+use proto::level;
 use proto::operations::Body;
 use proto::rows::ExtentRow;
 use proto::volume::{Checkpoint, DetachVolume};
@@ -17,8 +18,8 @@ use crate::volume::config::DROP_MAX;
 use crate::volume::convert::{meta_error, note_fenced};
 use crate::volume::device::Volume;
 use crate::volume::error::VolumeError;
-use crate::volume::index::Moment;
 use crate::volume::index::stored::spare_mark;
+use crate::volume::index::{Moment, ReplayStart};
 use crate::volume::write_path::journal::Record;
 
 /// The most extra checkpoints that a detach makes to drop dead chunks.
@@ -47,8 +48,9 @@ impl Volume {
             let borrowed = self.borrowed();
             let root = self.save_root(&proto::encode(&root)).await?;
             self.forget_dropped().await?;
-            let drop = self.dead(moment.from_order, &root);
-            let Moment { sequence, from_order } = moment;
+            let Moment { sequence, replay_start } = moment;
+            let drop = self.dead(replay_start, &root);
+            let knows_stripes = self.0.meta.heard_level() >= level::STRIPED_CHANGES;
             let body = Checkpoint {
                 volume: self.0.id.0,
                 epoch: self.0.epoch,
@@ -56,7 +58,8 @@ impl Volume {
                 sequence,
                 used,
                 drop: drop.clone(),
-                from_order,
+                from_order: replay_start.copies,
+                stripes_from_order: knows_stripes.then_some(replay_start.stripes),
                 is_alone,
                 borrowed,
                 doubtful_bytes,
@@ -69,6 +72,7 @@ impl Volume {
             })?;
             self.0.map.index.borrow_mut().thaw();
             self.0.checkpointer.note_committed(sequence);
+            self.0.journal.stripes.chunks.forget(&drop);
             let mut orders = self.0.orders.borrow_mut();
             for chunk in &drop {
                 orders.remove(chunk);
@@ -185,10 +189,10 @@ impl Volume {
 
     /// Chunks that can be dropped: closed for appends, and holding no data or pages of the current or a frozen index,
     /// no part of this root and no record that replay needs.
-    fn dead(&self, from_order: u64, root: &[ExtentRow]) -> Vec<u64> {
+    fn dead(&self, replay_start: ReplayStart, root: &[ExtentRow]) -> Vec<u64> {
         let index = self.0.map.index.borrow();
         let orders = self.0.orders.borrow();
-        let is_past = self.0.journal.is_past(from_order);
+        let is_past = self.0.journal.is_past(replay_start);
         let is_dead = |(chunk, order): &(&u64, &u64)| {
             is_past(**chunk, **order) && !index.needs(**chunk) && !root.iter().any(|piece| piece.chunk == **chunk)
         };

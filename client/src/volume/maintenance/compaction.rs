@@ -235,7 +235,7 @@ impl Volume {
     fn full(&self, kept_below: u64, passed: &[u64]) -> [Vec<(u64, u64)>; 2] {
         let index = self.0.map.index.borrow();
         let orders = self.0.orders.borrow();
-        let is_past = self.0.journal.is_past(self.replay_order());
+        let is_past = self.0.journal.is_past(self.replay_start());
         let now = self.0.platform.clock().now();
         let is_short_of_room = self.0.meta.advice().is_short_of_room;
         let is_postponed = |chunk: u64| !is_short_of_room && self.0.compaction.is_postponed(chunk, now);

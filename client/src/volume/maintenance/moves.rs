@@ -1,7 +1,6 @@
 //! Moves volume data to new places in the journal, in records that are never replayed.
 
 use bytes::Bytes;
-use platform::buffer::Buffer;
 use platform::injected::InjectedBug;
 use platform::tasks::TaskHandle;
 use proto::disk::journal::{ENTRIES_MAX, ENTRY_LEN, Entry, EntryKind, HEAD_LEN, record_kind};
@@ -101,7 +100,7 @@ impl MovePipeline {
 impl Volume {
     /// Appends moved data and points the index at it, except where the range was overwritten meanwhile.
     async fn copy_out(&self, layout: MoveLayout, records: Vec<Copies>, len: u64) -> Result<(), VolumeError> {
-        let mut bytes = Buffer::with_capacity(len as usize);
+        let mut bytes = self.0.journal.begin_moves(layout, len as usize);
         let mut moved = Vec::new();
         let mut pins = Vec::new();
         for Copies { sources, data, pins: more } in records {

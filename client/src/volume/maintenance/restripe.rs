@@ -26,7 +26,8 @@ impl Volume {
         }
         let allowed = CHUNKS.max((self.0.map.index.borrow().used() / SHARE / self.0.config.chunk_len) as usize);
         let mut full = self.full_since(kept_below);
-        full.retain(|(_, chunk)| !self.0.compaction.is_striped(*chunk) && !self.0.journal.is_moved(*chunk));
+        let was_written_as_stripes = |chunk| self.0.journal.is_moved(chunk) || self.0.journal.stripes.chunks.has(chunk);
+        full.retain(|(_, chunk)| !self.0.compaction.is_striped(*chunk) && !was_written_as_stripes(*chunk));
         if full.len() <= allowed {
             return Vec::new();
         }

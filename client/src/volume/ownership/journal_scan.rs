@@ -33,17 +33,29 @@ pub(crate) struct JournalScan {
 pub(crate) type DoubtfulRanges = BTreeMap<u64, Vec<Range<u64>>>;
 
 impl JournalScan {
-    /// Reads these chunks, which must be in the order of the journal.
+    /// Reads these chunks, which must be of one kind and in the order of the journal.
     pub(crate) async fn of(
         reader: &ChunkReader,
         row: &VolumeRow,
         chunks: impl Iterator<Item = (u64, SealedChunk)>,
     ) -> Result<JournalScan, VolumeError> {
-        let mut scan = JournalScan::default();
+        JournalScan::default().and(reader, row, chunks).await
+    }
+
+    /// Goes on with the chunks of another kind. Where both kinds have a record, the one of these chunks counts.
+    pub(crate) async fn and(
+        mut self,
+        reader: &ChunkReader,
+        row: &VolumeRow,
+        chunks: impl Iterator<Item = (u64, SealedChunk)>,
+    ) -> Result<JournalScan, VolumeError> {
+        // A record of one kind does not bound the number of a lost one of the other.
+        let had_lost_end = std::mem::take(&mut self.has_lost_end);
         for (chunk, sealed) in chunks {
-            scan.add(Records::new(reader, chunk, sealed, row.id()), chunk, sealed.stripe > 1, row).await?;
+            self.add(Records::new(reader, chunk, sealed, row.id()), chunk, sealed.stripe > 1, row).await?;
         }
-        Ok(scan)
+        self.has_lost_end |= had_lost_end;
+        Ok(self)
     }
 
     async fn add(

@@ -4,7 +4,7 @@
 //! sealed, which rejects its appends. Then the index is loaded and the later records are replayed in order. A record
 //! that was appended twice (its first chunk failed) has the same sequence number and bytes in both places.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ use crate::volume::convert::{meta_error, read_error};
 use crate::volume::device::{LEASE_OVER, RecoveredState, Volume};
 use crate::volume::error::{StopReason, VolumeError};
 use crate::volume::ids::Ownership;
-use crate::volume::index::{Index, Moment, mapped, stored};
+use crate::volume::index::{Index, Moment, ReplayStart, mapped, stored};
 use crate::volume::maintenance::Maintenance;
 use crate::volume::records::StoredRecord;
 use crate::volume::snapshots::{read_root, read_root_unless_lost, ready};
@@ -206,8 +206,7 @@ async fn recover(
     all.retain(|chunk| !chunk.row.is_dropped());
     orders.borrow_mut().extend(all.iter().map(|chunk| (chunk.chunk, chunk.row.order)));
     all.sort_by_key(|chunk| chunk.row.order);
-    let mut later: Vec<u64> =
-        all.iter().filter(|chunk| chunk.row.order >= row.from_order).map(|chunk| chunk.chunk).collect();
+    let mut later: Vec<u64> = all.iter().filter(|chunk| row.replays(&chunk.row)).map(|chunk| chunk.chunk).collect();
     if !before.has_owner() && !before.clean && meta.platform().injected(InjectedBug::HandOverWithoutReplay) {
         later.clear();
     }
@@ -233,9 +232,13 @@ async fn recover(
     let unsaved: Vec<SnapshotRow> =
         snapshots(meta, row.id()).await?.into_iter().filter(|snapshot| !snapshot.ready).collect();
     let for_moves = Vec::from_iter(all.iter().filter(|one| one.row.is_for_moves).map(|one| one.chunk));
+    let striped = BTreeSet::from_iter(all.iter().filter(|one| one.row.is_for_striped_changes).map(|one| one.chunk));
     let in_order =
         later.iter().filter(|chunk| !for_moves.contains(chunk)).filter_map(|chunk| Some((*chunk, *ends.get(chunk)?)));
-    let mut scan = JournalScan::of(reader, &row, in_order).await?;
+    let (stripes, copies): (Vec<_>, Vec<_>) = in_order.partition(|(chunk, _)| striped.contains(chunk));
+    // A record that lies in both was acknowledged in copies. Its stripes may lack shards.
+    let scan = JournalScan::of(reader, &row, stripes.into_iter()).await?;
+    let mut scan = scan.and(reader, &row, copies.into_iter()).await?;
     // The sequence numbers of discarded records are not reused, because those records stay in their chunks.
     let mut highest = scan.records.last_key_value().map_or(0, |(number, _)| *number);
     let mut has_gap = highest > row.sequence + scan.records.len() as u64;
@@ -270,7 +273,7 @@ async fn recover(
     if was_other && waited < LEASE_OVER {
         clock.sleep(LEASE_OVER - waited).await;
     }
-    let journal = Journal::new(context, &row, Rc::clone(&orders), Rc::clone(&stop_reason), config.chunk_len);
+    let journal = Journal::new(context, &row, Rc::clone(&orders), striped, Rc::clone(&stop_reason), config.chunk_len);
     let found = RecoveredState {
         since,
         index,
@@ -348,6 +351,7 @@ async fn become_owner(
             export,
             for_mirror,
             follows_vanished,
+            replays_stripes: before.stripes_from_order.is_some() || meta.heard_level() >= level::STRIPED_CHANGES,
         };
         match meta.command(partition_of(before.id), Body::AttachVolume(body)).await {
             Ok(outcome) => {
@@ -384,7 +388,9 @@ async fn seal_all(meta: &MetaClient, wanted: &[u64]) -> Result<Vec<ChunkEntry>, 
 
 async fn seal(meta: &MetaClient, entry: ChunkEntry) -> Result<ChunkEntry, VolumeError> {
     let is_closed = entry.row.state() != ChunkState::Open && entry.row.released;
-    if is_closed || meta.platform().injected(InjectedBug::HandOverWithoutSeal) {
+    let has_stripes = entry.row.redundancy.policy().is_some_and(|policy| policy.needed() > 1);
+    let is_forgotten = has_stripes && meta.platform().injected(InjectedBug::StripesNotSealed);
+    if is_closed || is_forgotten || meta.platform().injected(InjectedBug::HandOverWithoutSeal) {
         return Ok(entry);
     }
     let clock = meta.platform().clock();
@@ -444,7 +450,9 @@ async fn replay(
         let ranges = std::mem::replace(&mut doubts, later).into_values().flatten();
         ranges.for_each(|range| index.doubt(range.start..range.end.min(row.size)));
     };
-    let freeze = |index: &mut Index, sequence| index.freeze(Moment { sequence, from_order: row.from_order });
+    let replay_start =
+        ReplayStart { copies: row.from_order, stripes: row.stripes_from_order.unwrap_or(row.next_order) };
+    let freeze = |index: &mut Index, sequence| index.freeze(Moment { sequence, replay_start });
     let mut records: Vec<(u64, (u64, StoredRecord))> = records.into_iter().collect();
     if reader.platform().injected(InjectedBug::VolumeReplayDisorder) {
         records.sort_by_key(|(number, (chunk, _))| {

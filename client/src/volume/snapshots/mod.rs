@@ -104,7 +104,7 @@ impl Volume {
 
     /// The moment after the last record that is in the index.
     pub(crate) fn moment(&self) -> Moment {
-        Moment { sequence: self.0.queue.applied(), from_order: self.replay_order() }
+        Moment { sequence: self.0.queue.applied(), replay_start: self.replay_start() }
     }
 
     /// Which parts of a range may have changed since a snapshot of this volume. Like [`Volume::status`], the result may
@@ -125,9 +125,9 @@ impl Volume {
     async fn become_snapshot(&self, name: &str) -> Result<(), VolumeError> {
         self.checkpoint().await?;
         let _one = self.0.checkpointer.lock().await;
-        let Moment { sequence, from_order } = self.moment();
+        let Moment { sequence, replay_start } = self.moment();
         // Replay can start after all existing chunks: they hold no later record and may all be dropped.
-        let from_order = self.0.orders.borrow().values().map(|order| order + 1).fold(from_order, u64::max);
+        let from_order = self.0.orders.borrow().values().map(|order| order + 1).fold(replay_start.copies, u64::max);
         let body =
             RollBack { volume: self.0.id.0, epoch: self.0.epoch, snapshot: name.to_owned(), sequence, from_order };
         self.0.meta.command(partition_of(self.0.id), Body::RollBack(body)).await.map_err(meta_error)?;

@@ -6,35 +6,43 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use crypto::suite::BLOCK;
-use platform::buffer::Buffer;
+use platform::buffer::{self, Buffer};
 use proto::disk::journal::{
     ENTRIES_MAX, ENTRY_LEN, Entry, EntryKind, HEAD_LEN, Head, data_sum, encode_head_with_earlier, record_kind,
 };
 use proto::keys::partition_of;
 use proto::level;
+use proto::meta::ChunkEntry;
 use proto::operations::Body;
 use proto::volume::{TakeChunks, VolumeRow};
 use types::extent::Extent;
 use types::ids::{Partition, VolumeId};
 use types::redundancy::{ChunkPolicy, Redundancy};
 
-use crate::chunk::writer::{ChunkWriter, Pin as ChunkPin, RegistrationHook, WriteError};
-use crate::meta::MetaClient;
+use super::striped_chunks::{StripeWriter, StripedChunks};
+use crate::chunk::reader::ChunkReader;
+use crate::chunk::writer::{APPEND_MAX, ChunkWriter, Pin as ChunkPin, Registration, RegistrationHook, WriteError};
+use crate::meta::{MetaClient, MetaError};
 use crate::volume::context::VolumeContext;
 use crate::volume::convert::note_fenced;
 use crate::volume::counts::Counts;
 use crate::volume::error::StopReason;
+use crate::volume::ids::Ownership;
+use crate::volume::index::ReplayStart;
 
 /// Bytes of data of one record at most.
 const RECORD_MAX: usize = 512 << 10;
 /// The most bytes of moved records in one append, unless a single stripe is larger.
 const MOVED_MAX: u64 = 1 << 20;
+/// An append of copies with this many bytes is filled up to whole blocks of the device, which adds at most a sixteenth.
+const ALIGNED_MIN: usize = 16 * buffer::BLOCK;
 
 /// Maps each chunk to its order: its position in the journal.
 pub(crate) type ChunkOrders = Rc<RefCell<BTreeMap<u64, u64>>>;
 
 pub(crate) struct Journal {
     writer: ChunkWriter,
+    pub stripes: StripeWriter,
     partition: Partition,
     chunk_policy: ChunkPolicy,
     volume: VolumeId,
@@ -53,11 +61,55 @@ pub(crate) struct Journal {
     last_entries: RefCell<Vec<Entry>>,
 }
 
+/// Records granted chunks in the volume's row.
+#[derive(Clone)]
+struct Registrar {
+    meta: MetaClient,
+    reader: ChunkReader,
+    ownership: Ownership,
+    orders: ChunkOrders,
+    striped: Rc<StripedChunks>,
+    stop_reason: StopReason,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ChunkUse {
+    Copies,
+    Stripes,
+    Moves,
+}
+
+impl Registrar {
+    async fn take(self, granted: Vec<ChunkEntry>, chunk_use: ChunkUse) -> Result<(), MetaError> {
+        let chunks: Vec<u64> = granted.iter().map(|entry| entry.chunk).collect();
+        let body = TakeChunks {
+            volume: self.ownership.volume.0,
+            epoch: self.ownership.epoch,
+            chunks: chunks.clone(),
+            is_for_moves: chunk_use == ChunkUse::Moves,
+            is_for_striped_changes: chunk_use == ChunkUse::Stripes,
+        };
+        let taken = self.meta.command(partition_of(self.ownership.volume), Body::TakeChunks(body)).await;
+        let outcome = taken.inspect_err(|error| note_fenced(&self.stop_reason, error))?;
+        let count = chunks.len() as u64;
+        let next = outcome.volume.map_or(count, |row| row.next_order);
+        if chunk_use == ChunkUse::Stripes {
+            self.striped.note_taken(&chunks, next);
+        }
+        self.orders.borrow_mut().extend(chunks.into_iter().zip(next.saturating_sub(count)..));
+        // Cache the layouts, so that reads need no metaserver query.
+        self.reader.learn(granted);
+        Ok(())
+    }
+}
+
 impl Journal {
+    /// `striped` are the chunks into which former owners have written changes as stripes.
     pub(crate) fn new(
         context: &VolumeContext,
         row: &VolumeRow,
         orders: ChunkOrders,
+        striped: BTreeSet<u64>,
         stop_reason: StopReason,
         chunk_len: u64,
     ) -> Journal {
@@ -65,50 +117,48 @@ impl Journal {
         let volume = row.id();
         let epoch = row.epoch;
         let partition = partition_of(row.id);
-        let taker = meta.clone();
-        let learner = reader.clone();
         let policy = row.redundancy.policy().unwrap_or(Redundancy::Copies(1));
         let chunk_policy = ChunkPolicy { prefers_ssd: true, ..policy.small() };
-        let register: RegistrationHook = Box::new(move |granted, granted_for| {
-            let meta = taker.clone();
-            let reader = learner.clone();
-            let orders = Rc::clone(&orders);
-            let stop_reason = Rc::clone(&stop_reason);
-            Box::pin(async move {
-                let chunks: Vec<u64> = granted.iter().map(|entry| entry.chunk).collect();
-                let count = chunks.len() as u64;
-                let is_for_moves = granted_for != chunk_policy;
-                let body =
-                    Body::TakeChunks(TakeChunks { volume: volume.0, epoch, chunks: chunks.clone(), is_for_moves });
-                match meta.command(partition, body).await {
-                    Ok(outcome) => {
-                        let next = outcome.volume.map_or(count, |row| row.next_order);
-                        let first = next.saturating_sub(count);
-                        orders.borrow_mut().extend(chunks.into_iter().zip(first..));
-                        // Cache the layouts, so that reads need no metaserver query.
-                        reader.learn(granted);
-                        Ok(())
-                    }
-                    Err(error) => {
-                        note_fenced(&stop_reason, &error);
-                        Err(error)
-                    }
-                }
-            })
+        let striped = Rc::new(StripedChunks::new(striped, row.next_order));
+        let registrar = Registrar {
+            meta: meta.clone(),
+            reader: reader.clone(),
+            ownership: Ownership { volume, epoch },
+            orders,
+            striped: Rc::clone(&striped),
+            stop_reason,
+        };
+        let writer_with = |hook: RegistrationHook, stripes_changes: bool| {
+            let registration = Registration { hook, chunk_max: chunk_len, stripes_changes };
+            ChunkWriter::with_registration(meta.clone(), shards.clone(), registration)
+        };
+        let for_stripes = registrar.clone();
+        let register_stripes: RegistrationHook =
+            Box::new(move |granted, _| Box::pin(for_stripes.clone().take(granted, ChunkUse::Stripes)));
+        let register_others: RegistrationHook = Box::new(move |granted, granted_for| {
+            granted.first().inspect(|first| registrar.striped.learn_room(policy, &first.row, chunk_len));
+            let chunk_use = if granted_for == chunk_policy { ChunkUse::Copies } else { ChunkUse::Moves };
+            Box::pin(registrar.clone().take(granted, chunk_use))
         });
-        // Records of encrypted volumes hold whole blocks.
-        let record_max = RECORD_MAX.min((chunk_len / 2) as usize) / BLOCK as usize * BLOCK as usize;
-        let writer = ChunkWriter::with_registration(meta.clone(), shards.clone(), register, chunk_len);
+        let stripes = StripeWriter {
+            meta: meta.clone(),
+            writer: writer_with(register_stripes, true),
+            partition,
+            policy,
+            chunks: striped,
+        };
         Journal {
             meta: meta.clone(),
             has_one_copy: policy.parity() == 0,
             last_entries: RefCell::default(),
-            writer,
+            writer: writer_with(register_others, false),
+            stripes,
             partition,
             chunk_policy,
             volume,
             epoch,
-            record_max,
+            // Records of encrypted volumes hold whole blocks.
+            record_max: RECORD_MAX.min((chunk_len / 2) as usize) / BLOCK as usize * BLOCK as usize,
             appended: Cell::new(0),
             moved: RefCell::default(),
             last_moved: Cell::default(),
@@ -156,18 +206,59 @@ impl Journal {
 
     /// Appends a record; durable when this returns. Returns where its data begins: chunk and offset.
     pub(crate) async fn append(&self, record: Record) -> Result<(u64, u64), WriteError> {
-        let mut bytes = Buffer::with_capacity(record.len());
+        let is_of_index = record.kind == record_kind::INDEX;
+        let len = if is_of_index { record.len() } else { self.aligned_len(record.len(), 1) };
+        let mut bytes = self.begin_append(record.len(), len);
         let start = self.encode(&record, &mut bytes);
-        let len = bytes.len() as u64;
         let frees = record.entries.iter().all(|entry| entry.kind == EntryKind::Clear);
         let (Extent { chunk, offset, .. }, _open) = if frees {
             self.writer.append_from_reserve(self.partition, self.chunk_policy, bytes.freeze()).await?
         } else {
             self.writer.append(self.partition, self.chunk_policy, bytes.freeze()).await?
         };
-        self.appended.set(self.appended.get() + len);
-        self.count(|counts| counts.append(record.kind, len));
+        self.note_appended(record.kind, len as u64);
         Ok((chunk.0, offset + start))
+    }
+
+    /// Like [`Journal::append`], as `len` bytes of whole stripes, or as copies if that fails.
+    pub(crate) async fn append_striped(&self, record: Record, len: usize) -> Result<(u64, u64), WriteError> {
+        let mut bytes = self.begin_append(record.len(), len);
+        let start = self.encode(&record, &mut bytes);
+        let Some(Extent { chunk, offset, .. }) = self.stripes.append(bytes.freeze()).await else {
+            self.meta.platform().cover("volume record goes to copies after its stripes have failed");
+            return self.append(record).await;
+        };
+        self.meta.platform().cover("volume record goes straight into stripes");
+        self.note_appended(record.kind, len as u64);
+        Ok((chunk.0, offset + start))
+    }
+
+    /// The length of an append whose records have `records_len` bytes, with its filler if it gets one.
+    fn aligned_len(&self, records_len: usize, stripe: usize) -> usize {
+        let len = (records_len + HEAD_LEN).next_multiple_of(if stripe > 1 { stripe } else { buffer::BLOCK });
+        let is_worth_it = stripe > 1 || records_len >= ALIGNED_MIN && len <= APPEND_MAX;
+        if is_worth_it && self.meta.heard_level() >= level::STRIPED_CHANGES { len } else { records_len }
+    }
+
+    /// The beginning of an append of `len` bytes that ends with `records_len` bytes of records. A record with nothing to replay fills it
+    /// up. So the data ends where a block of the device does, and a read of one block of the volume fetches one block.
+    fn begin_append(&self, records_len: usize, len: usize) -> Buffer {
+        let mut bytes = Buffer::with_capacity(len);
+        if len > records_len {
+            let zeros = Buffer::zeros(len - records_len - HEAD_LEN);
+            self.encode(&Record { kind: record_kind::INDEX, data: vec![zeros], ..Record::default() }, &mut bytes);
+        }
+        bytes
+    }
+
+    /// The beginning of an append for [`Journal::append_moved`], whose records will have `records_len` bytes.
+    pub(crate) fn begin_moves(&self, layout: MoveLayout, records_len: usize) -> Buffer {
+        self.begin_append(records_len, self.aligned_len(records_len, layout.stripe as usize))
+    }
+
+    fn note_appended(&self, kind: u8, len: u64) {
+        self.appended.set(self.appended.get() + len);
+        self.count(|counts| counts.append(kind, len));
     }
 
     /// Encodes a record at the end of `bytes`; returns the offset of its data.
@@ -221,8 +312,8 @@ impl Journal {
         layout: MoveLayout,
         mut bytes: Buffer,
     ) -> Result<(u64, u64, ChunkPin), WriteError> {
-        if layout.stripe > 1 {
-            // Pad to a whole stripe. An all-zero head marks the end of the stripe's records.
+        if !bytes.len().is_multiple_of(layout.stripe as usize) {
+            // An append without a filler is padded to a whole stripe. An all-zero head marks the end of the stripe's records.
             bytes.resize((bytes.len() + HEAD_LEN).next_multiple_of(layout.stripe as usize));
         }
         let len = bytes.len() as u64;
@@ -251,22 +342,25 @@ impl Journal {
         self.writer.release_chunks(|chunk| Some(chunk) == last);
     }
 
-    /// Returns a predicate on (chunk, order): the chunk takes no more appends, and a replay that starts at `from_order`
-    /// does not need it.
-    pub(crate) fn is_past(&self, from_order: u64) -> impl Fn(u64, u64) -> bool {
-        let open = self.writer.open_chunks();
+    /// Returns a predicate on (chunk, order): the chunk takes no more appends, and a replay from `start` does not need it.
+    pub(crate) fn is_past(&self, start: ReplayStart) -> impl Fn(u64, u64) -> bool {
+        let mut open = self.writer.open_chunks();
+        open.extend(self.stripes.open());
         let moved = self.moved.borrow();
-        move |chunk, order| !open.contains(&chunk) && (order < from_order || moved.contains(&chunk))
+        move |chunk, order| {
+            let from_order = if self.stripes.chunks.has(chunk) { start.stripes } else { start.copies };
+            !open.contains(&chunk) && (order < from_order || moved.contains(&chunk))
+        }
     }
 
     /// Bytes used in each open chunk.
     pub(crate) fn filled(&self) -> BTreeMap<u64, u64> {
-        self.writer.filled()
+        self.writer.filled().into_iter().chain(self.stripes.writer.filled()).collect()
     }
 
     /// Releases and returns the chunks that were registered but never written. Nothing may be appended afterwards.
     pub(crate) fn release_unused(&self) -> Vec<u64> {
-        self.writer.release_unused()
+        [self.writer.release_unused(), self.stripes.writer.release_unused()].concat()
     }
 
     /// Whether this owner has filled the chunk with moved data only. Such a chunk is written as stripes if the volume's
@@ -275,7 +369,7 @@ impl Journal {
         self.moved.borrow().contains(&chunk)
     }
 
-    /// The open chunks for client changes: current, granted ahead, or with appends in flight.
+    /// The open chunks of copies for client changes: current, granted ahead, or with appends in flight.
     pub(crate) fn open_for_changes(&self) -> Vec<u64> {
         self.writer.open_chunks_of(self.chunk_policy)
     }

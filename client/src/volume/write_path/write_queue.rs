@@ -1,6 +1,6 @@
 //! The write queue: groups changes into records and hands completed records back in order. No IO, no clock.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
@@ -10,6 +10,7 @@ use proto::disk::journal::{ENTRIES_MAX, Entry};
 use tokio::sync::{Notify, oneshot};
 
 use super::range_locks::RangeGuard;
+use super::stripe_cut::{self, Cut, LARGE_BYTES, StripeRoom};
 use crate::volume::error::VolumeError;
 use crate::volume::index::mapped::PagePin;
 
@@ -17,6 +18,8 @@ use crate::volume::index::mapped::PagePin;
 const DEPTH: usize = 8;
 /// Once this many bytes are waiting, the next record is started even though others are in flight.
 const MERGE: usize = 128 << 10;
+/// Beside this many records in flight, large changes wait until they fill a stripe.
+const GATHERS_BESIDE: usize = 2;
 /// The most bytes queued for a record; further writes wait.
 const WAITING_MAX: usize = 16 << 20;
 /// The most changes in an atomic group, which shares one record.
@@ -29,12 +32,40 @@ pub(crate) type Wait = oneshot::Receiver<Result<(), VolumeError>>;
 pub(crate) struct QueuedChange {
     pub entry: Entry,
     pub data: Bytes,
-    done: oneshot::Sender<Result<(), VolumeError>>,
     /// The next change goes into the same record, which makes the two atomic.
     pub with_next: bool,
-    /// This field and the next are dropped when the change is applied or has failed.
+    /// Of a change that was cut, only the last part has it. That part is answered last.
+    waiter: Option<Waiter>,
+    /// The parts of a change that was cut share the first error of any of them.
+    failure_of_parts: Option<Rc<OnceCell<VolumeError>>>,
+}
+
+/// It is dropped when its change is applied or has failed.
+struct Waiter {
+    done: oneshot::Sender<Result<(), VolumeError>>,
     _pin: PagePin,
     _lock: Option<Rc<RangeGuard>>,
+}
+
+impl QueuedChange {
+    /// Takes the first `len` bytes off a write.
+    fn split_to(&mut self, len: u32) -> QueuedChange {
+        let entry = Entry { len, ..self.entry };
+        self.entry = Entry { start: entry.start + u64::from(len), len: self.entry.len - len, ..entry };
+        let failure_of_parts = Some(Rc::clone(self.failure_of_parts.get_or_insert_default()));
+        QueuedChange { entry, data: self.data.split_to(len as usize), with_next: false, waiter: None, failure_of_parts }
+    }
+
+    fn answer(self, mut result: Result<(), VolumeError>) {
+        if let Some(failure) = &self.failure_of_parts {
+            let first = result.err().map(|error| failure.get_or_init(|| error)).or(failure.get());
+            result = first.cloned().map_or(Ok(()), Err);
+        }
+        if let Some(waiter) = self.waiter {
+            // The client may have stopped waiting.
+            let _ = waiter.done.send(result);
+        }
+    }
 }
 
 /// A record whose append has succeeded or failed.
@@ -51,10 +82,7 @@ impl CompletedRecord {
     /// Answers the clients of its changes.
     pub(crate) fn answer(self) {
         let result = self.result.map(|_| ());
-        for change in self.changes {
-            // The client may have stopped waiting.
-            let _ = change.done.send(result.clone());
-        }
+        self.changes.into_iter().for_each(|change| change.answer(result.clone()));
     }
 }
 
@@ -118,7 +146,7 @@ impl WriteQueue {
         self.applied.get() == self.sequence.get() && self.waiting.borrow().is_empty()
     }
 
-    /// The place in the journal of the chunk that holds the last record in the index.
+    /// The place in the journal of the last chunk of copies that has had a record put into the index.
     pub(crate) fn applied_order(&self) -> u64 {
         self.applied_order.get()
     }
@@ -155,7 +183,8 @@ impl WriteQueue {
     ) -> Wait {
         let (done, wait) = oneshot::channel();
         self.waiting_bytes.set(self.waiting_bytes.get() + data.len());
-        self.waiting.borrow_mut().push_back(QueuedChange { entry, data, done, with_next, _pin: pin, _lock: lock });
+        let waiter = Some(Waiter { done, _pin: pin, _lock: lock });
+        self.waiting.borrow_mut().push_back(QueuedChange { entry, data, with_next, waiter, failure_of_parts: None });
         wait
     }
 
@@ -166,26 +195,44 @@ impl WriteQueue {
 
     /// Returns whether the caller must start a task that begins records. That task calls [`WriteQueue::unschedule`].
     pub(crate) fn schedule(&self) -> bool {
-        self.running.get() == 0 && !self.is_scheduled.replace(true)
+        (self.running.get() == 0 || self.has_batch()) && !self.is_scheduled.replace(true)
     }
 
     pub(crate) fn unschedule(&self) {
         self.is_scheduled.set(false);
     }
 
-    /// The sequence number and changes of a record to begin: at once if none is in flight, else when enough waits.
-    pub(crate) fn next_record(&self, record_max: usize) -> Option<(u64, Vec<QueuedChange>)> {
+    /// Whether a record should begin: at once if none is in flight or a part of its first change is, else when enough waits.
+    pub(crate) fn is_record_due(&self, room: Option<StripeRoom>) -> bool {
+        let waiting = self.waiting.borrow();
+        let Some(first) = waiting.front() else { return false };
         let running = self.running.get();
-        let begins = running == 0 || running < DEPTH && self.has_batch();
-        if !begins || self.waiting.borrow().is_empty() {
-            return None;
-        }
-        self.sequence.set(self.sequence.get() + 1);
-        self.running.set(running + 1);
-        Some((self.sequence.get(), self.next_changes(record_max)))
+        let stripe = room.filter(|_| running >= GATHERS_BESIDE && self.has_large_changes()).map(|room| room.stripe);
+        let is_enough = self.has_batch() && stripe.is_none_or(|stripe| self.waiting_bytes.get() >= stripe);
+        running == 0 || running < DEPTH && (is_enough || first.failure_of_parts.is_some())
     }
 
-    fn next_changes(&self, record_max: usize) -> Vec<QueuedChange> {
+    fn has_large_changes(&self) -> bool {
+        self.waiting_bytes.get() >= self.waiting.borrow().len() * LARGE_BYTES
+    }
+
+    /// What the next record would take if it were appended as stripes. Atomic groups are left to copies.
+    pub(crate) fn cut(&self, room: StripeRoom) -> Option<Cut> {
+        let waiting = self.waiting.borrow();
+        let changes = waiting.iter().take_while(|change| !change.with_next).map(|change| change.entry);
+        self.has_large_changes().then(|| stripe_cut::cut(changes, room))?
+    }
+
+    /// Takes the sequence number and the changes of a record of stripes.
+    pub(crate) fn take_cut(&self, cut: Cut) -> (u64, Vec<QueuedChange>) {
+        let mut queue = self.waiting.borrow_mut();
+        let mut changes = Vec::from_iter(queue.drain(..cut.whole_count));
+        changes.extend(cut.part_len.zip(queue.front_mut()).map(|(len, next)| next.split_to(len)));
+        self.begin_record(changes)
+    }
+
+    /// Takes the sequence number and the changes of a record of copies.
+    pub(crate) fn take(&self, record_max: usize) -> (u64, Vec<QueuedChange>) {
         let mut queue = self.waiting.borrow_mut();
         let mut changes = Vec::<QueuedChange>::new();
         let mut bytes = 0;
@@ -198,9 +245,15 @@ impl WriteQueue {
             bytes += next.data.len();
             changes.extend(queue.pop_front());
         }
-        self.waiting_bytes.set(self.waiting_bytes.get() - bytes);
+        self.begin_record(changes)
+    }
+
+    fn begin_record(&self, changes: Vec<QueuedChange>) -> (u64, Vec<QueuedChange>) {
+        self.sequence.update(|sequence| sequence + 1);
+        self.running.update(|running| running + 1);
+        self.waiting_bytes.update(|bytes| bytes - changes.iter().map(|change| change.data.len()).sum::<usize>());
         self.room.notify_waiters();
-        changes
+        (self.sequence.get(), changes)
     }
 
     pub(crate) fn complete(&self, record: CompletedRecord) {
@@ -218,7 +271,7 @@ impl WriteQueue {
         Some(record)
     }
 
-    /// Notes that a record, stored in the chunk of this order, is in the index.
+    /// Notes that a record is in the index. `order` is that of its chunk, if that is one of copies.
     pub(crate) fn note_applied(&self, record: &CompletedRecord, order: Option<u64>, now: Instant) {
         self.confirmed.set(self.confirmed.get().max(record.begun));
         if let Some(order) = order {

@@ -201,6 +201,9 @@ pub struct AttachVolume {
     /// With `for_maintenance`: also if the owner has vanished; see [`VolumeRow::resumable_epoch`].
     #[prost(bool, tag = "10")]
     pub follows_vanished: bool,
+    /// The new owner knows [`VolumeRow::stripes_from_order`]. Since feature level 42.
+    #[prost(bool, tag = "11")]
+    pub replays_stripes: bool,
 }
 
 /// The owner gives the volume up.
@@ -233,6 +236,9 @@ pub struct TakeChunks {
     /// See [`VolumeChunkRow::is_for_moves`](super::VolumeChunkRow::is_for_moves).
     #[prost(bool, tag = "4")]
     pub is_for_moves: bool,
+    /// See [`VolumeChunkRow::is_for_striped_changes`](super::VolumeChunkRow::is_for_striped_changes).
+    #[prost(bool, tag = "5")]
+    pub is_for_striped_changes: bool,
 }
 
 /// A whole index is in the journal. Chunks that nothing in it names and that hold no record after
@@ -263,6 +269,9 @@ pub struct Checkpoint {
     /// See [`VolumeRow::doubtful_bytes`](super::VolumeRow::doubtful_bytes).
     #[prost(uint64, tag = "10")]
     pub doubtful_bytes: u64,
+    /// See [`VolumeRow::stripes_from_order`].
+    #[prost(uint64, optional, tag = "11")]
+    pub stripes_from_order: Option<u64>,
 }
 
 /// Asks the owner for a snapshot, or withdraws that.

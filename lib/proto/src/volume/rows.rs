@@ -159,6 +159,10 @@ pub struct VolumeRow {
     /// A standby keeps it in the trash for its history, and the primary has deleted it for good. Since feature level 39.
     #[prost(bool, tag = "49")]
     pub is_only_history: bool,
+    /// Like `from_order`, for the chunks that take changes as stripes. It is absent while none of them needs a replay, and only
+    /// then may an older program attach the volume. Since feature level 42.
+    #[prost(uint64, optional, tag = "50")]
+    pub stripes_from_order: Option<u64>,
 }
 
 /// What a provisioner keeps with a volume, so that it needs no state of its own.
@@ -241,6 +245,12 @@ impl VolumeRow {
     /// Whether its stored index has every record, and no owner can add one.
     pub fn is_closed(&self) -> bool {
         !self.has_owner() && (self.clean || self.epoch == 0)
+    }
+
+    /// Whether a chunk of its journal may hold a record that its stored index lacks.
+    pub fn replays(&self, chunk: &VolumeChunkRow) -> bool {
+        let from_order = if chunk.is_for_striped_changes { self.stripes_from_order } else { Some(self.from_order) };
+        from_order.is_some_and(|from_order| chunk.order >= from_order)
     }
 
     /// Whether the owner of this epoch would find the volume as it has left it.
@@ -446,6 +456,9 @@ pub struct VolumeChunkRow {
     /// It takes only moved data, so a record that is lost there has changed no block. Since feature level 38.
     #[prost(bool, tag = "5")]
     pub is_for_moves: bool,
+    /// It takes large changes as stripes. Since feature level 42.
+    #[prost(bool, tag = "6")]
+    pub is_for_striped_changes: bool,
 }
 
 impl VolumeChunkRow {

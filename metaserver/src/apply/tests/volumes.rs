@@ -13,6 +13,7 @@ use types::ids::VolumeId;
 use super::*;
 
 mod provisioning;
+mod stripes;
 
 impl World {
     fn volume(&mut self, name: &str) -> VolumeRow {
@@ -30,7 +31,7 @@ impl World {
     fn take(&mut self, volume: &VolumeRow, epoch: u64, chunk: u64) -> Outcome {
         self.command(
             1,
-            Body::TakeChunks(TakeChunks { volume: volume.id, epoch, chunks: vec![chunk], is_for_moves: false }),
+            Body::TakeChunks(TakeChunks { volume: volume.id, epoch, chunks: vec![chunk], ..TakeChunks::default() }),
         )
     }
 

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! volume: ....[area 0]..........[area 1]....page border....[area 2]...
-//!              granules of 509 bytes: nothing is aligned with anything
+//!              granules of 509 bytes, or of one block
 //! ```
 //!
 //! A write that is not answered, or answered with an error, stays open in the history until another owner
@@ -16,50 +16,66 @@ use platform::buffer::Buffer;
 use super::registers::{self, ANY, Op, OpKind, Verdict, is_cut};
 use crate::content::content;
 
-/// Bytes of a granule: a prime, so that writes are aligned with neither blocks nor pages.
-pub const GRANULE: u64 = 509;
 pub const AREA: usize = 96;
-/// Where areas begin: near the first byte, across two borders of index pages.
-pub const AREAS: [u64; 3] = [1_009, (4 << 20) - 20_011, (8 << 20) - 30_011];
-pub const GRANULES: usize = AREA * AREAS.len();
+pub const AREA_COUNT: usize = 3;
+pub const GRANULES: usize = AREA * AREA_COUNT;
 pub const SIZE: u64 = (8 << 20) + (1 << 20) + 77;
 
-/// Where a granule begins.
-pub fn place(granule: usize) -> u64 {
-    AREAS[granule / AREA] + (granule % AREA) as u64 * GRANULE
+/// How large the granules of a seed are, and where they lie.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Geometry {
+    pub granule: u64,
+    /// Where areas begin: near the first byte, and across two borders of index pages.
+    areas: [u64; AREA_COUNT],
+    /// Granules of one request at most.
+    pub request_max: u64,
+}
+
+impl Geometry {
+    /// A granule is a prime number of bytes, so that writes are aligned with neither blocks nor pages.
+    pub const TINY: Geometry =
+        Geometry { granule: 509, areas: [1_009, (4 << 20) - 20_011, (8 << 20) - 30_011], request_max: 24 };
+    /// Writes are large enough for stripes. They may be cut between two blocks, and nowhere else.
+    pub const BLOCKS: Geometry =
+        Geometry { granule: 4096, areas: [4096, (4 << 20) - (160 << 10), (8 << 20) - (240 << 10)], request_max: 48 };
+
+    /// Where a granule begins.
+    pub fn place(self, granule: usize) -> u64 {
+        self.areas[granule / AREA] + (granule % AREA) as u64 * self.granule
+    }
+
+    /// The bytes of a value in so many granules from `first` on.
+    pub fn bytes_of(self, value: u64, first: usize, count: usize) -> Bytes {
+        let mut out = Buffer::zeroed(count * self.granule as usize);
+        for (number, granule) in out.chunks_mut(self.granule as usize).enumerate() {
+            let body = content(word(value, first + number), granule.len() - 8);
+            granule[..8].copy_from_slice(&value.to_le_bytes());
+            granule[8..].copy_from_slice(&body);
+        }
+        out.freeze()
+    }
+
+    /// Decodes the values of granules from `first` on; 0 stands for zeroes. If a granule holds bytes that were never
+    /// written, its number is returned as the error.
+    pub fn values_of(self, bytes: &[u8], first: usize) -> Result<Vec<u64>, usize> {
+        let granules = bytes.chunks_exact(self.granule as usize).enumerate();
+        granules
+            .map(|(number, granule)| {
+                if granule.iter().all(|byte| *byte == 0) {
+                    return Ok(0);
+                }
+                let mut value = [0; 8];
+                value.copy_from_slice(&granule[..8]);
+                let value = u64::from_le_bytes(value);
+                let good = value != 0 && granule[8..] == content(word(value, first + number), granule.len() - 8)[..];
+                if good { Ok(value) } else { Err(first + number) }
+            })
+            .collect()
+    }
 }
 
 fn word(value: u64, granule: usize) -> u64 {
     value.wrapping_mul(1_000_003).wrapping_add(granule as u64)
-}
-
-/// The bytes of a value in so many granules from `first` on.
-pub fn bytes_of(value: u64, first: usize, count: usize) -> Bytes {
-    let mut out = Buffer::zeroed(count * GRANULE as usize);
-    for (number, granule) in out.chunks_mut(GRANULE as usize).enumerate() {
-        let body = content(word(value, first + number), granule.len() - 8);
-        granule[..8].copy_from_slice(&value.to_le_bytes());
-        granule[8..].copy_from_slice(&body);
-    }
-    out.freeze()
-}
-
-/// Decodes the values of granules from `first` on; 0 stands for zeroes. If a granule holds bytes that were never
-/// written, its number is returned as the error.
-pub fn values_of(bytes: &[u8], first: usize) -> Result<Vec<u64>, usize> {
-    let granules = bytes.chunks_exact(GRANULE as usize).enumerate();
-    granules
-        .map(|(number, granule)| {
-            if granule.iter().all(|byte| *byte == 0) {
-                return Ok(0);
-            }
-            let mut value = [0; 8];
-            value.copy_from_slice(&granule[..8]);
-            let value = u64::from_le_bytes(value);
-            let good = value != 0 && granule[8..] == content(word(value, first + number), granule.len() - 8)[..];
-            if good { Ok(value) } else { Err(first + number) }
-        })
-        .collect()
 }
 
 /// What a write put into its granules.
@@ -253,9 +269,8 @@ impl Volumes {
                         let about = all.iter().filter(|op| op.start <= what.end.unwrap_or(u64::MAX));
                         let about: Vec<String> = about.rev().take(12).map(log_event).collect();
                         wrong.push(format!(
-                            "volume {}, granule {granule} at {}: nothing explains {}; before it, last first: {}",
+                            "volume {}, granule {granule}: nothing explains {}; before it, last first: {}",
                             volume_index.name,
-                            place(granule),
                             log_event(&what),
                             about.join(", ")
                         ));
@@ -327,19 +342,22 @@ impl VolumeHistory {
 
 #[cfg(test)]
 mod tests {
-    use super::{AREA, AREAS, GRANULE, GRANULES, SIZE, Volumes, bytes_of, place, values_of};
+    use super::{AREA, GRANULES, Geometry, SIZE, Volumes};
 
     #[test]
     fn granules_tell_what_they_hold() {
-        let bytes = bytes_of(9, 5, 3);
-        assert_eq!(values_of(&bytes, 5), Ok(vec![9, 9, 9]));
-        assert_eq!(values_of(&bytes, 6), Err(6), "the bytes of other granules");
-        let mut bad = bytes.to_vec();
-        bad[GRANULE as usize + 100] ^= 1;
-        assert_eq!(values_of(&bad, 5), Err(6));
-        assert_eq!(values_of(&[0; 509], 0), Ok(vec![0]));
-        assert!(AREAS.windows(2).all(|pair| pair[0] + AREA as u64 * GRANULE < pair[1]));
-        assert!(place(GRANULES - 1) + GRANULE < SIZE);
+        for geometry in [Geometry::TINY, Geometry::BLOCKS] {
+            let granule = geometry.granule;
+            let bytes = geometry.bytes_of(9, 5, 3);
+            assert_eq!(geometry.values_of(&bytes, 5), Ok(vec![9, 9, 9]));
+            assert_eq!(geometry.values_of(&bytes, 6), Err(6), "the bytes of other granules");
+            let mut bad = bytes.to_vec();
+            bad[granule as usize + 100] ^= 1;
+            assert_eq!(geometry.values_of(&bad, 5), Err(6));
+            assert_eq!(geometry.values_of(&vec![0; granule as usize], 0), Ok(vec![0]));
+            assert!(geometry.areas.windows(2).all(|pair| pair[0] + AREA as u64 * granule < pair[1]));
+            assert!(geometry.place(GRANULES - 1) + granule < SIZE);
+        }
     }
 
     #[test]

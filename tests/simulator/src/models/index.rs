@@ -221,7 +221,7 @@ impl Story {
         if self.frozen.back().is_some_and(|(moment, ..)| *moment == self.sequence) {
             return;
         }
-        self.index.freeze(Moment { sequence: self.sequence, from_order: 0 });
+        self.index.freeze(Moment { sequence: self.sequence, ..Moment::default() });
         self.frozen.push_back((self.sequence, self.now.clone(), self.draw.chance(0.5)));
     }
 
@@ -306,7 +306,7 @@ impl Story {
         let mut number = self.stored.sequence;
         for (next, change) in self.records.clone() {
             while moments.front().is_some_and(|moment| *moment < next) {
-                self.index.freeze(Moment { sequence: moments.pop_front().unwrap_or(0), from_order: 0 });
+                self.index.freeze(Moment { sequence: moments.pop_front().unwrap_or(0), ..Moment::default() });
             }
             let (Change::Set { start, len, .. } | Change::Clear { start, len } | Change::Move { start, len, .. }) =
                 change;
@@ -315,7 +315,7 @@ impl Story {
             number = next;
         }
         for sequence in moments {
-            self.index.freeze(Moment { sequence, from_order: 0 });
+            self.index.freeze(Moment { sequence, ..Moment::default() });
         }
         ensure!(number <= self.sequence, "a record from the future");
         self.look()

@@ -28,6 +28,8 @@ mod seal;
 mod seal_law;
 mod state_machine;
 #[cfg(test)]
+mod striped_journal;
+#[cfg(test)]
 mod take_over;
 #[cfg(test)]
 mod torn_or_rot;

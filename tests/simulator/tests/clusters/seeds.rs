@@ -40,6 +40,16 @@ fn injected_bug_is_found_volume_trimmed_early() {
 }
 
 #[test]
+fn injected_bug_is_found_stripes_replayed_like_copies() {
+    is_found(InjectedBug::StripesReplayedLikeCopies, 20);
+}
+
+#[test]
+fn injected_bug_is_found_stripes_not_sealed() {
+    is_found(InjectedBug::StripesNotSealed, 20);
+}
+
+#[test]
 fn mounts_agree_with_a_plain_tree_in_six_seeds() {
     for seed in 0..6 {
         assert!(passes(seed, &Options { files: true, ..Options::default() }).operations > 100);

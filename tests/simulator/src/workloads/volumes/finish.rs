@@ -11,7 +11,7 @@ use types::ids::VolumeId;
 
 use super::VolumeActor;
 use crate::cluster::Cluster;
-use crate::history::volumes::{AREA, AREAS, SIZE, place};
+use crate::history::volumes::{AREA, AREA_COUNT, SIZE};
 use crate::inspect;
 use crate::workloads::layers::Layers;
 
@@ -108,7 +108,7 @@ impl VolumeActor {
         let Some(volume) = self.attach(volume_index, name, true).await else {
             return Err(VolumeError::Unavailable("it cannot be attached".into()));
         };
-        for area in 0..AREAS.len() {
+        for area in 0..AREA_COUNT {
             self.read_these(volume_index, &volume, area * AREA, AREA).await?;
         }
         volume.detach().await
@@ -140,15 +140,15 @@ impl VolumeActor {
     /// A volume becomes smaller by force, and larger again: what was cut off reads as zeroes.
     async fn cut(&self) {
         let (volume_index, name) = self.some_volume();
-        let last = (AREAS.len() - 1) * AREA;
+        let last = (AREA_COUNT - 1) * AREA;
         let done = self.patient(async || {
             self.take_away(&name).await?;
-            volume::resize(&self.context(), &name, place(last), true).await?;
+            volume::resize(&self.context(), &name, self.geometry().place(last), true).await?;
             volume::resize(&self.context(), &name, SIZE, false).await?;
             let Some(volume) = self.attach(volume_index, &name, true).await else {
                 return Err(VolumeError::Unavailable("it cannot be attached".into()));
             };
-            let bytes = volume.read(place(last), SIZE - place(last)).await?;
+            let bytes = volume.read(self.geometry().place(last), SIZE - self.geometry().place(last)).await?;
             if bytes.iter().any(|byte| *byte != 0) {
                 self.wrong(format!("volume {name} shows what was cut off"));
             }

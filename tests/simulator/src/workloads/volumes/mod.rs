@@ -24,6 +24,7 @@ use super::layers::Layers;
 use crate::checkers::Checker;
 use crate::cluster::Cluster;
 use crate::draw::Draw;
+use crate::history::volumes::Geometry;
 
 /// An owner or operator of volumes in one process.
 #[derive(Clone)]
@@ -43,6 +44,10 @@ impl VolumeActor {
         let salt = name.bytes().fold(0u64, |salt, byte| salt.wrapping_mul(131).wrapping_add(byte.into()));
         let draw = Rc::new(Draw::new(cluster.shape.seed ^ salt ^ (platform.clock().now().0 << 8)));
         VolumeActor { cluster, platform, layers: layers.clone(), name, draw }
+    }
+
+    fn geometry(&self) -> Geometry {
+        self.cluster.shape.work.volumes.as_ref().map_or(Geometry::TINY, |work| work.geometry)
     }
 
     fn now(&self) -> u64 {

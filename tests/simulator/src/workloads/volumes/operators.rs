@@ -7,7 +7,7 @@ use client::volume::{self, Snapshot, VolumeError};
 use super::VolumeActor;
 use crate::cluster::Running;
 use crate::draw::Draw;
-use crate::history::volumes::{GRANULE, GRANULES, SIZE, place};
+use crate::history::volumes::{GRANULES, SIZE};
 
 /// Snapshots of a volume, and clones, at most.
 const SNAPS_MAX: usize = 12;
@@ -98,7 +98,10 @@ impl VolumeActor {
         while at < SIZE {
             for change in newer.changed_since(older, at, SIZE - at, 3).await? {
                 at += change.len;
-                let is_inside = |granule: &usize| place(*granule) >= change.start && place(*granule) + GRANULE <= at;
+                let is_inside = |granule: &usize| {
+                    self.geometry().place(*granule) >= change.start
+                        && self.geometry().place(*granule) + self.geometry().granule <= at
+                };
                 let differs = |granule: &usize| before[*granule] != now[*granule];
                 if let Some(granule) = (0..GRANULES).filter(is_inside).find(differs).filter(|_| !change.is_changed) {
                     self.wrong(format!("granule {granule} differs in {one} and {other}, and is reported as unchanged"));

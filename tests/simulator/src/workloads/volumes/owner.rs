@@ -10,10 +10,8 @@ use platform::clock::Instant;
 use super::VolumeActor;
 use crate::checkers::Checker;
 use crate::cluster::Running;
-use crate::history::volumes::{AREA, AREAS, GRANULE, GRANULES, SIZE, Snap, bytes_of, place, values_of};
+use crate::history::volumes::{AREA, AREA_COUNT, GRANULES, SIZE, Snap};
 
-/// Granules of one request at most.
-const REQUEST: u64 = 24;
 /// The most requests per volume, to bound the cost of the check.
 const REQUESTS_MAX: usize = 5000;
 /// Clients of a volume that also write; more only read.
@@ -127,8 +125,8 @@ impl VolumeActor {
     /// Draws a range of granules in one area, most often among the area's first granules.
     fn some_granules(&self) -> (usize, usize) {
         let draw = &self.draw;
-        let area = self.draw.below(AREAS.len() as u64);
-        let count = draw.between(1, *draw.pick(&[2, 6, REQUEST]));
+        let area = self.draw.below(AREA_COUNT as u64);
+        let count = draw.between(1, *draw.pick(&[2, 6, self.geometry().request_max]));
         let first = draw.below(*draw.pick(&[12, AREA as u64]));
         let first = first.min(AREA as u64 - count);
         ((area * AREA as u64 + first) as usize, count as usize)
@@ -139,7 +137,7 @@ impl VolumeActor {
         let volumes = &self.cluster.volumes;
         let value = volumes.number();
         let handle = volumes.begin(volume_index, volume.epoch(), first, count, value, self.now());
-        let written = volume.write(place(first), bytes_of(value, first, count)).await;
+        let written = volume.write(self.geometry().place(first), self.geometry().bytes_of(value, first, count)).await;
         volumes.end(handle, written.is_ok(), self.now());
         if let Err(error) = written {
             self.judge("write", &error, false);
@@ -152,8 +150,8 @@ impl VolumeActor {
         if self.draw.chance(0.1) {
             count = GRANULES - first;
         }
-        let mut start = place(first);
-        let mut upto = place(first + count - 1) + GRANULE;
+        let mut start = self.geometry().place(first);
+        let mut upto = self.geometry().place(first + count - 1) + self.geometry().granule;
         if self.draw.chance(0.06) {
             (first, count, start, upto) = (0, GRANULES, 0, SIZE);
         }
@@ -182,7 +180,7 @@ impl VolumeActor {
         count: usize,
     ) -> Result<(), VolumeError> {
         let start = self.now();
-        let bytes = volume.read(place(first), count as u64 * GRANULE).await?;
+        let bytes = volume.read(self.geometry().place(first), count as u64 * self.geometry().granule).await?;
         if let Some(values) = self.values(volume.name(), &bytes, first, count) {
             self.cluster.volumes.read(volume_index, first, values, start, self.now());
         }
@@ -191,15 +189,17 @@ impl VolumeActor {
 
     /// The values that were read; bytes that were never written are a violation.
     fn values(&self, name: &str, bytes: &Bytes, first: usize, count: usize) -> Option<Vec<u64>> {
-        if bytes.len() as u64 != count as u64 * GRANULE {
+        if bytes.len() as u64 != count as u64 * self.geometry().granule {
             self.wrong(format!("{name}: {} bytes came for {count} granules", bytes.len()));
             return None;
         }
-        match values_of(bytes, first) {
+        match self.geometry().values_of(bytes, first) {
             Ok(values) => Some(values),
             Err(granule) => {
-                let what =
-                    format!("{name}: granule {granule} at {} holds bytes that were never written", place(granule));
+                let what = format!(
+                    "{name}: granule {granule} at {} holds bytes that were never written",
+                    self.geometry().place(granule)
+                );
                 self.cluster.violated(Checker::Bytes, what);
                 None
             }
@@ -259,12 +259,12 @@ impl VolumeActor {
             self.wrong(format!("{name}@{at} has {} bytes", opened.size()));
         }
         let parts: Vec<(usize, usize)> = if whole {
-            (0..AREAS.len()).map(|area| (area * AREA, AREA)).collect()
+            (0..AREA_COUNT).map(|area| (area * AREA, AREA)).collect()
         } else {
             (0..4).map(|_| self.some_granules()).collect()
         };
         for (first, count) in parts {
-            let bytes = opened.read(place(first), count as u64 * GRANULE).await?;
+            let bytes = opened.read(self.geometry().place(first), count as u64 * self.geometry().granule).await?;
             let Some(values) = self.values(&format!("{name}@{at}"), &bytes, first, count) else { continue };
             if let Some((granule, was, is)) = self.cluster.volumes.read_snapshot(volume_index, snap, first, &values) {
                 self.wrong(format!("{name}@{at}: granule {granule} was {was} and is {is}"));
