@@ -23,7 +23,7 @@ use crate::access_log::buffer::LogBuffer;
 use crate::accounts::directory::Directory;
 use crate::accounts::issuers::Issuers;
 use crate::authentication::Verifier;
-use crate::body::hashing::Md5Queue;
+use crate::body::md5_queue::Md5Queue;
 use crate::body::receive::BODY_IN_MAX;
 use crate::config::Config;
 use crate::errors::{Code, S3Error, S3Result};

@@ -1,31 +1,29 @@
 //! Computes all hashes a body needs in one pass.
 //!
-//! Small bodies are hashed inline. Large ones are hashed on the hashing pool while their bytes go on to the disks, and
-//! may lag behind them, so that neither waits for the other. MD5 of all
-//! bodies that are there at the same time runs in parallel SIMD lanes ([`Md5Queue`]): one alone makes about 500 MiB/s,
-//! eight together 2,800.
-//!
-//! Invariant: of a body at most one job is in flight and at most [`LAG_BATCHES`] batches wait behind it.
-
-use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+//! Small bodies are hashed inline. Large ones are hashed on the hashing pool while their bytes go on to the disks, and may lag behind them,
+//! so that neither waits for the other. MD5 of all bodies that are there at the same time runs in parallel SIMD lanes ([`Md5Queue`]).
 
 use bytes::Bytes;
 use crypto::hash::{Sha1, Sha256};
-use crypto::md5_lanes::{self, LANES};
+use crypto::md5_lanes;
 use platform::Platform;
 use platform::tasks::TaskHandle;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use types::checksum::Crc;
 
+use super::md5_queue::{Md5Queue, QueuedBody};
 use crate::errors::{Code, S3Result};
 use crate::protocol::checksum::ChecksumKind;
 
-/// Batches of one body that may wait for their hashes.
-const LAG_BATCHES: usize = 8;
+/// The bytes of one body that may wait for their hashes.
+const LAG_LEN: usize = 2 << 20;
+/// The same for MD5 of a body whose appends in flight hold these bytes anyway.
+const HELD_LAG_LEN: usize = 4 << 20;
+/// A body that lags too far catches up by this much. As much may also be left at its end, while its last appends are in flight.
+const CATCH_UP_LEN: usize = 1 << 20;
 /// Bounds the overhead of a body that arrives in tiny pieces.
 const JOB_PIECES_MAX: usize = 1024;
-/// Batches that one job takes if they are waiting.
+/// Batches that one job of the other hashes takes if they are waiting.
 const JOB_BATCHES: usize = 4;
 pub const JOB_LEN: usize = 256 << 10;
 /// Bodies up to this many bytes are hashed in place.
@@ -120,172 +118,130 @@ impl OtherHashes {
     }
 }
 
-/// Batches MD5 across the bodies of a gateway. One pool thread takes up to [`LANES`] waiting jobs at a time; jobs that
-/// arrive meanwhile form its next batch, so batches grow with load. A second thread helps when more jobs wait than fit
-/// a batch.
-#[derive(Clone, Default)]
-pub struct Md5Queue(Arc<Mutex<Waiting>>);
-
-#[derive(Default)]
-struct Waiting {
-    works: VecDeque<Md5Work>,
-    threads: usize,
-}
-
-struct Md5Work {
-    stream: md5_lanes::Stream,
-    pieces: Vec<Bytes>,
-    done: oneshot::Sender<md5_lanes::Stream>,
-}
-
-impl Md5Queue {
-    /// Adds `pieces` to a hash. Returns `None` if the process is shutting down.
-    async fn update(
-        &self,
-        platform: &Platform,
-        stream: md5_lanes::Stream,
-        pieces: Vec<Bytes>,
-    ) -> Option<md5_lanes::Stream> {
-        let (done, answer) = oneshot::channel();
-        if self.push(Md5Work { stream, pieces, done }) {
-            // A separate task, because it also runs the jobs of other bodies, even if this future is dropped.
-            let queue = self.clone();
-            let pool = platform.hashing_pool().clone();
-            platform.tasks().spawn(async move { pool.run(move || queue.work()).await });
-        }
-        answer.await.ok()
-    }
-
-    /// Queues a job. Returns whether another thread should start.
-    fn push(&self, work: Md5Work) -> bool {
-        let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        waiting.works.push_back(work);
-        let helps = waiting.works.len() > LANES * waiting.threads;
-        waiting.threads += usize::from(helps);
-        helps
-    }
-
-    fn work(&self) {
-        loop {
-            let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-            let count = waiting.works.len().min(LANES);
-            let mut works: Vec<Md5Work> = waiting.works.drain(..count).collect();
-            waiting.threads -= usize::from(works.is_empty());
-            drop(waiting);
-            if works.is_empty() {
-                return;
-            }
-            let mut streams: Vec<md5_lanes::Stream> =
-                works.iter_mut().map(|work| std::mem::take(&mut work.stream)).collect();
-            let pieces: Vec<Vec<&[u8]>> =
-                works.iter().map(|work| work.pieces.iter().map(Bytes::as_ref).collect()).collect();
-            let mut jobs: Vec<md5_lanes::Job<'_>> =
-                streams.iter_mut().zip(&pieces).map(|(stream, pieces)| md5_lanes::Job { stream, pieces }).collect();
-            md5_lanes::update_all(&mut jobs);
-            for (work, stream) in works.into_iter().zip(streams) {
-                // The request may have been cancelled.
-                let _ = work.done.send(stream);
-            }
-        }
-    }
-}
-
 /// Hashes a stream: inline if it is small, else on the hashing pool.
 pub struct HashPipeline {
     platform: Platform,
     queue: Md5Queue,
     kind: Option<ChecksumKind>,
-    /// The running hashes; `None` once they have been handed to the hashing task.
-    hashes: Option<Hashes>,
+    /// The hashes that have not been handed to `queued` and `task`.
+    hashes: Hashes,
+    queued: Option<QueuedBody>,
+    md5_lag_len: usize,
     task: Option<HashingTask>,
     batch: Vec<Bytes>,
     batch_len: usize,
 }
 
-/// Runs the jobs of one stream in order, and returns the hashes when `batches` is dropped.
+/// Runs the other hashes of one stream, and returns them when `batches` is dropped.
 struct HashingTask {
     batches: mpsc::Sender<Vec<Bytes>>,
-    hashes: TaskHandle<Option<Hashes>>,
+    hashes: TaskHandle<OtherHashes>,
 }
 
 impl HashPipeline {
     pub fn new(platform: &Platform, queue: &Md5Queue, hashes: Hashes, kind: Option<ChecksumKind>) -> HashPipeline {
-        let platform = platform.clone();
-        let queue = queue.clone();
-        HashPipeline { platform, queue, kind, hashes: Some(hashes), task: None, batch: Vec::new(), batch_len: 0 }
+        HashPipeline {
+            platform: platform.clone(),
+            queue: queue.clone(),
+            kind,
+            hashes,
+            queued: None,
+            md5_lag_len: LAG_LEN,
+            task: None,
+            batch: Vec::new(),
+            batch_len: 0,
+        }
+    }
+
+    /// Says that the same bytes stay in memory until they are stored, so MD5 may lag further and fill more lanes.
+    pub fn share_bytes_with_writer(&mut self) {
+        self.md5_lag_len = HELD_LAG_LEN;
     }
 
     /// Adds bytes; waits only if hashing lags too far behind.
     pub async fn update(&mut self, bytes: &Bytes) -> S3Result<()> {
         self.batch_len += bytes.len();
         self.batch.push(bytes.clone());
-        if self.batch_len >= JOB_LEN || self.batch.len() >= JOB_PIECES_MAX { self.send_batch().await } else { Ok(()) }
+        if self.batch_len >= JOB_LEN {
+            return self.send_batch().await;
+        }
+        if self.batch.len() >= JOB_PIECES_MAX { self.flush().await } else { Ok(()) }
     }
 
-    /// Hashes what waits for a full batch, so that it is no longer held.
+    /// Hashes what waits for a full batch or for other bodies, so that it is no longer held.
     pub async fn flush(&mut self) -> S3Result<()> {
-        if self.batch.is_empty() { Ok(()) } else { self.send_batch().await }
+        if !self.batch.is_empty() {
+            self.send_batch().await?;
+        }
+        if let Some(queued) = &self.queued {
+            queued.catch_up(0).await;
+        }
+        Ok(())
     }
 
-    pub async fn finish(mut self) -> S3Result<Digests> {
+    /// Says that no more bytes come. Until [`HashPipeline::finish`], the last ones are hashed if other bodies take them along.
+    pub async fn end(&mut self) -> S3Result<()> {
         if self.batch_len > IN_PLACE_MAX {
             self.send_batch().await?;
         }
+        if let Some(queued) = &self.queued {
+            queued.catch_up(CATCH_UP_LEN).await;
+        }
+        Ok(())
+    }
+
+    pub async fn finish(mut self) -> S3Result<Digests> {
+        self.end().await?;
+        if let Some(queued) = self.queued {
+            self.hashes.md5 = Some(queued.finish().await);
+        }
         if let Some(HashingTask { batches, hashes }) = self.task {
             drop(batches);
-            self.hashes = hashes.await.ok().flatten();
+            self.hashes.others = hashes.await.map_err(|_| Code::ServiceUnavailable)?;
         }
-        let mut hashes = self.hashes.ok_or(Code::ServiceUnavailable)?;
         for bytes in &self.batch {
-            hashes.update(bytes);
+            self.hashes.update(bytes);
         }
-        Ok(hashes.finish(self.kind))
+        Ok(self.hashes.finish(self.kind))
     }
 
     async fn send_batch(&mut self) -> S3Result<()> {
-        if let Some(hashes) = self.hashes.take() {
-            let (batches, received) = mpsc::channel(LAG_BATCHES);
-            let work = hash_batches(self.platform.clone(), self.queue.clone(), hashes, received);
+        if let Some(stream) = self.hashes.md5.take() {
+            self.queued = Some(self.queue.enter(&self.platform, stream));
+        }
+        if self.hashes.others.any() {
+            let (batches, received) = mpsc::channel(LAG_LEN / JOB_LEN - JOB_BATCHES);
+            let work = hash_batches(self.platform.clone(), std::mem::take(&mut self.hashes.others), received);
             self.task = Some(HashingTask { batches, hashes: self.platform.tasks().spawn(work) });
         }
         self.batch_len = 0;
-        let task = self.task.as_ref().ok_or(Code::InternalError)?;
-        task.batches.send(std::mem::take(&mut self.batch)).await.map_err(|_| Code::ServiceUnavailable.into())
+        let batch = std::mem::take(&mut self.batch);
+        let lagging = self.queued.as_ref().filter(|queued| queued.add(&batch) > self.md5_lag_len);
+        if let Some(task) = &self.task {
+            task.batches.send(batch).await.map_err(|_| Code::ServiceUnavailable)?;
+        }
+        if let Some(queued) = lagging {
+            queued.catch_up(self.md5_lag_len - CATCH_UP_LEN).await;
+        }
+        Ok(())
     }
 }
 
-/// Returns `None` if the process is shutting down.
 async fn hash_batches(
     platform: Platform,
-    queue: Md5Queue,
-    mut hashes: Hashes,
+    mut hashes: OtherHashes,
     mut batches: mpsc::Receiver<Vec<Bytes>>,
-) -> Option<Hashes> {
-    let mut job = Vec::new();
-    while batches.recv_many(&mut job, JOB_BATCHES).await > 0 {
-        let pieces: Vec<Bytes> = job.drain(..).flatten().collect();
-        let Hashes { md5, mut others } = hashes;
-        let side_by_side = async {
-            match md5 {
-                Some(stream) => queue.update(&platform, stream, pieces.clone()).await.map(Some),
-                None => Some(None),
-            }
+) -> OtherHashes {
+    let mut next = Vec::new();
+    while batches.recv_many(&mut next, JOB_BATCHES).await > 0 {
+        let pieces = Vec::from_iter(next.drain(..).flatten());
+        let hash = move || {
+            pieces.iter().for_each(|piece| hashes.update(piece));
+            hashes
         };
-        let alone = async {
-            if !others.any() {
-                return others;
-            }
-            let pieces = pieces.clone();
-            let hash = move || {
-                pieces.iter().for_each(|piece| others.update(piece));
-                others
-            };
-            platform.hashing_pool().run(hash).await
-        };
-        let (md5, others) = tokio::join!(side_by_side, alone);
-        hashes = Hashes { md5: md5?, others };
+        hashes = platform.hashing_pool().run(hash).await;
     }
-    Some(hashes)
+    hashes
 }
 
 #[cfg(test)]

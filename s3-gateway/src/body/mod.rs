@@ -14,6 +14,7 @@ pub mod chunked;
 pub mod default_checksum;
 pub mod form;
 pub mod hashing;
+pub mod md5_queue;
 pub mod payload;
 pub mod receive;
 pub mod request_body;

@@ -13,7 +13,8 @@ use http::HeaderMap;
 use platform::Platform;
 
 use super::default_checksum::DefaultChecksum;
-use super::hashing::{Digests, HashPipeline, Hashes, Md5Queue, WantedHashes};
+use super::hashing::{Digests, HashPipeline, Hashes, WantedHashes};
+use super::md5_queue::Md5Queue;
 use super::payload::Payload;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::protocol::checksum::{self, ChecksumKind, DeclaredChecksum};
@@ -72,13 +73,19 @@ pub async fn into_writer(
     let kind = expected.announced.kind.or(store);
     let hashes = Hashes::new(WantedHashes { md5: true, sha256: payload.signed_sha256().is_some(), kind });
     let mut pipeline = HashPipeline::new(platform, md5_queue, hashes, kind);
+    if !writer.is_encrypting() {
+        pipeline.share_bytes_with_writer();
+    }
     while let Some(piece) = payload.next().await? {
         default.update(&piece);
         pipeline.update(&piece).await?;
         writer.write(piece).await?;
     }
+    pipeline.end().await?;
+    let stored = writer.store_rest_early().await;
     let digests = pipeline.finish().await?;
     check(payload, expected, &digests, hex_encode)?;
+    stored?;
     received(digests, default)
 }
 

@@ -19,7 +19,7 @@ const PLACES: &[&str] = &[
     "client/src/lookups.rs",
     "client/src/tenants/registry.rs",
     "client/src/tenants/tenant.rs",
-    "s3-gateway/src/body/hashing.rs",
+    "s3-gateway/src/body/md5_queue.rs",
     "s3-gateway/src/gateway.rs",
     "s3-gateway/src/accounts/directory.rs",
     "lib/telemetry/",
