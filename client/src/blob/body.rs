@@ -134,6 +134,11 @@ impl Body {
         self.encrypted.last().map_or(0, |blob| blob.part)
     }
 
+    /// For a row that lists only its first and its last blob. It says how the object goes on, but has no bytes to read.
+    pub(crate) fn unlisted(row: &ObjectRow) -> Body {
+        Body { encrypted: Vec::from_iter(row.body.blobs.last().and_then(|blob| blob.encryption)), ..Body::default() }
+    }
+
     pub(crate) fn of_extents(blob: u64, row: &BlobRow) -> Body {
         let segments = row.extents.iter().map(|row| BodySegment::Extent { extent: row.extent(), blob, base: 0 });
         Body { segments: segments.collect(), ..Body::default() }

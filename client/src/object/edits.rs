@@ -27,10 +27,12 @@ pub struct Renaming {
 }
 
 impl Objects {
-    /// The current object of a key, if it has one. Its blobs are not looked up, because appends leave thousands.
+    /// The current object of a key, if it has one. That of a flat bucket cannot be read: its blobs are not listed, because
+    /// appends leave thousands.
     #[boxed(?Send)]
     pub async fn head_to_edit(&self, bucket: &BucketInfo, key: &ObjectKey) -> Result<Option<ObjectInfo>, ObjectError> {
-        match self.look_up(bucket, key, AskObject { blobs_up_to_size: Some(0), ..AskObject::default() }).await {
+        let ask = AskObject { blobs_up_to_size: Some(0), wants_only_ends: true, ..AskObject::default() };
+        match self.look_up(bucket, key, ask).await {
             Err(ObjectError::NoSuchKey | ObjectError::DeleteMarker { .. }) => Ok(None),
             found => found.map(Some),
         }

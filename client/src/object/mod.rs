@@ -430,12 +430,14 @@ impl Objects {
         self.0.blobs.reader().learn(view.chunks);
         let body = match view.tree {
             Some(file) => Body::of_file(bucket.id, *file),
+            None if view.omitted_blob_count > 0 => Some(Body::unlisted(&row)),
             None => Body::of(partition_of(bucket.id), &row, &view.blobs),
         };
         let body =
             body.ok_or_else(|| ObjectError::Damaged(format!("extents of {key} do not add up to {} bytes", row.size)))?;
         let data_key = view.data_key.and_then(|unwrapped| kms::data_key_of(&row, *unwrapped));
-        let object = ObjectInfo { data_key, ..info_of(bucket, key.as_str(), row, body) };
+        let blob_count = row.body.blobs.len() + view.omitted_blob_count as usize;
+        let object = ObjectInfo { data_key, blob_count, ..info_of(bucket, key.as_str(), row, body) };
         bucket.authorization.admit(Some(&object.meta))?;
         Ok(object)
     }

@@ -220,6 +220,7 @@ struct_answers! {
         chunks: Vec<ChunkEntry>,
         tree: Option<Box<TreeView>>,
         data_key: Option<Box<DataKeyView>>,
+        omitted_blob_count: u32,
     }
     /// The blob, unless it is gone, and the chunks that it names.
     Blob(AskBlob) -> BlobView { blobs: Vec<BlobRow>, chunks: Vec<ChunkEntry> }
@@ -310,6 +311,9 @@ pub struct View {
     may_compact: bool,
     #[prost(message, optional, boxed, tag = "150")]
     loss_users: Option<Box<damage::LossUsers>>,
+    /// See [`AskObject::wants_only_ends`].
+    #[prost(uint32, tag = "151")]
+    omitted_blob_count: u32,
     #[prost(message, repeated, tag = "20")]
     trash: Vec<TrashEntry>,
     /// There is no bucket of the number that was asked for.

@@ -45,6 +45,9 @@ pub struct AskObject {
     /// release.
     #[prost(uint64, optional, tag = "5")]
     pub unwrap_for_origin: Option<u64>,
+    /// The row in the answer lists only its first and its last blob, and none is looked up. Older leaders ignore this field.
+    #[prost(bool, tag = "6")]
+    pub wants_only_ends: bool,
 }
 
 /// A page of a listing.

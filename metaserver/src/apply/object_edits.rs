@@ -62,15 +62,18 @@ pub(super) fn append(txn: &mut Txn<'_>, env: &Env, body: &AppendObject) -> Appli
     if bucket.versioning() != Versioning::Unversioned {
         return refuse(Refusal::BucketState, "A bucket with versioning takes no appends: a version never changes.");
     }
-    let old = unchanged(txn, env, &body.target)?;
+    let mut old = unchanged(txn, env, &body.target)?;
     if bucket.kind() == BucketKind::Tree {
         return trees::run(txn, env, bucket.id(), |tree| tree::objects::append(tree, key, &body.body));
     }
     if old.row.body.blobs.len() >= BLOBS_MAX || body.body.encryption.is_none() != old.row.meta.encryption.is_empty() {
         return refuse(Refusal::Malformed, "too many blobs, or bytes that are encrypted otherwise than their object");
     }
+    let added = references::take(txn, env, &body.body)?;
+    // The list of blobs may be long, so it is set aside while the rest of the row is copied.
+    let listed = std::mem::take(&mut old.row.body);
     let mut row = as_written_here(&old);
-    row.body.blobs.extend(references::take(txn, env, &body.body)?.blobs);
+    old.row.body = listed;
     row.size += body.body.plain_len();
     // The first blob stays, so only the time tells a `VersionRef` that the bytes have changed.
     row.modified_ms = env.now_ms.max(row.modified_ms.saturating_add(1));
@@ -83,7 +86,11 @@ pub(super) fn append(txn: &mut Txn<'_>, env: &Env, body: &AppendObject) -> Appli
     if env.level >= level::NO_STALE_MD5 {
         row.meta.user.retain(|pair| pair.name != MD5_OF_RCLONE);
     }
-    BucketRows::change(txn, env, &bucket, |rows| rows.rewrite(old, |version| version.row = row.clone()))?;
+    let extend = |version: &mut StoredVersion| {
+        version.row = ObjectRow { body: std::mem::take(&mut version.row.body), ..row.clone() };
+        version.row.body.blobs.extend(added.blobs);
+    };
+    BucketRows::change(txn, env, &bucket, |rows| rows.rewrite(old, extend))?;
     Ok(brief_outcome(row))
 }
 

@@ -8,7 +8,7 @@ use proto::keys;
 use proto::meta::ChunkEntry;
 use proto::operations::{Ask, Query};
 use proto::query::AskObject;
-use proto::rows::BlobRow;
+use proto::rows::{BlobRow, ObjectRow};
 use types::ids::{BlobId, BucketId, ChunkId, Partition};
 
 use super::{listing, versions};
@@ -74,7 +74,14 @@ pub(super) fn bucket_of(ask: &Ask) -> Option<BucketId> {
 const INLINE_BYTES_MAX: usize = 1 << 20;
 
 fn object(txn: &Txn<'_>, ask: &AskObject) -> Result<ObjectView, StoreFault> {
-    let object = versions::lookup(txn, ask)?;
+    let mut object = versions::lookup(txn, ask)?;
+    if let Some(ObjectRow { body, .. }) = &mut object
+        && ask.wants_only_ends
+        && let count @ 3.. = body.blobs.len()
+    {
+        let omitted_blob_count = body.blobs.drain(1..count - 1).len() as u32;
+        return Ok(ObjectView { object, omitted_blob_count, ..ObjectView::default() });
+    }
     let mut blobs = Vec::new();
     let mut inline_bytes = 0;
     let with_blobs = object.iter().filter(|row| ask.blobs_up_to_size.is_none_or(|size| row.size <= size));

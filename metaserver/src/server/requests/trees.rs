@@ -103,5 +103,5 @@ fn object(txn: &mut Txn<'_>, ask: &AskObject, now_ms: u64) -> Result<ObjectView>
     let question = Some(Question::Map(AskMap { inode, offset: 0, len: row.size }));
     let map = AskTree { bucket: ask.bucket, question, takes_remote_spans: true, ..AskTree::default() };
     let TreeAnswer { tree, chunks } = if row.size == 0 { TreeAnswer::default() } else { of_mount(txn, &map, now_ms)? };
-    Ok(ObjectView { object: Some(row), blobs: Vec::new(), chunks, tree, data_key: None })
+    Ok(ObjectView { object: Some(row), chunks, tree, ..ObjectView::default() })
 }

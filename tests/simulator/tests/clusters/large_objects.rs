@@ -55,13 +55,18 @@ fn any_range_of_a_large_object_is_read_with_a_lookup_of_its_own_blobs_only() {
         let ask = proto::query::AskObject {
             bucket: bucket.id.0,
             key: "large".into(),
-            version: None,
             blobs_up_to_size: Some(PART),
-            unwrap_for_origin: None,
+            ..Default::default()
         };
-        let view = layers.meta.query(proto::ask::Object(ask)).await.expect("answer");
-        assert!(view.object.is_some() && view.blobs.is_empty() && view.chunks.is_empty());
+        let view = layers.meta.query(proto::ask::Object(ask.clone())).await.expect("answer");
+        assert!(view.blobs.is_empty() && view.chunks.is_empty());
+        let all = view.object.expect("row").body.blobs;
+        let ask = proto::query::AskObject { wants_only_ends: true, ..ask };
+        let ends = layers.meta.query(proto::ask::Object(ask)).await.expect("answer");
+        assert_eq!(ends.object.expect("row").body.blobs, [all[0], all[2]]);
         let object = objects.head(&bucket, &key).await.expect("object");
+        let to_edit = objects.head_to_edit(&bucket, &key).await.expect("answer").expect("object");
+        assert_eq!((to_edit.blob_count, to_edit.size), (3, SIZE));
         for range in
             [0..SIZE, 0..1, PART - 1..PART + 1, PART..PART, PART + 7..PART + 9, 2 * PART - 1..SIZE, SIZE - 1..SIZE]
         {
