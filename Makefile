@@ -378,7 +378,7 @@ e2e-alone: e2e-needs
 counters: setup
 
 counts: counters programs venv
-	@$(PYTEST) --capture=no --quiet $(ARGS) tests/e2e/test_counts.py tests/faults/test_busy_counts.py
+	@$(PYTEST) --capture=no --quiet $(ARGS) tests/e2e/test_counts.py tests/faults/test_wire_counts.py tests/faults/test_busy_counts.py
 
 define FIND_CLIENTS
 export PATH="$(CLIENTS)/conda/bin:$$PATH:$(CLIENTS)/orchestrators/bin" NODE_PATH="$(CLIENTS)/node_modules"

@@ -25,17 +25,32 @@ class Calls(NamedTuple):
     copied_bytes: int
     reactor_reads: int
     all_reads: int
+    filled_bytes: int
+    socket_calls: int
+
+
+class CallCounter:
+    """Counts the calls of all programs that are started by its `wrapper`."""
+
+    FORMAT = struct.Struct(f"{len(Calls._fields)}Q")
+
+    def __init__(self, folder: pathlib.Path):
+        self.path = folder / "counters"
+        self.wrapper = ("env", f"LD_PRELOAD={folder}/count.so", f"COUNTERS_FILE={self.path}")
+        folder.mkdir(parents=True, exist_ok=True)
+        source = pathlib.Path(__file__).with_name("count_calls.c")
+        subprocess.run(["cc", "-O2", "-shared", "-fPIC", "-fno-builtin", "-o", folder / "count.so", source], check=True)
+        self.path.write_bytes(bytes(self.FORMAT.size))
+
+    def calls(self) -> Calls:
+        return Calls(*self.FORMAT.unpack(self.path.read_bytes()))
 
 
 class CountedServer(Server):
     def __init__(self, folder: pathlib.Path):
-        super().__init__(folder, wrapper=("env", f"LD_PRELOAD={folder}/count.so", f"COUNTERS_FILE={folder}/counters"))
-        source = pathlib.Path(__file__).with_name("count_calls.c")
-        subprocess.run(["cc", "-O2", "-shared", "-fPIC", "-fno-builtin", "-o", folder / "count.so", source], check=True)
-        (folder / "counters").write_bytes(bytes(24))
-
-    def calls(self) -> Calls:
-        return Calls(*struct.unpack("3Q", (self.folder / "counters").read_bytes()))
+        counter = CallCounter(folder)
+        super().__init__(folder, wrapper=counter.wrapper)
+        self.calls = counter.calls
 
 
 class ProfiledServer(Server):
@@ -109,11 +124,12 @@ def wakeups(processes: list, work) -> int:
     return growth(by_thread, work).total()
 
 
-def device_bytes(folder: pathlib.Path) -> int:
-    """What was written to the block device of a folder."""
+def device_bytes(folder: pathlib.Path, direction: str = "written") -> int:
+    """What was "written" to the block device of a folder, or "read" from it."""
     subprocess.run(["sync", "--file-system", folder], check=True)
     number = folder.stat().st_dev
-    return int(pathlib.Path(f"/sys/dev/block/{os.major(number)}:{os.minor(number)}/stat").read_text().split()[6]) * 512
+    fields = pathlib.Path(f"/sys/dev/block/{os.major(number)}:{os.minor(number)}/stat").read_text().split()
+    return int(fields[{"read": 2, "written": 6}[direction]]) * 512
 
 
 def rocksdb_events(directory: pathlib.Path, kind: str) -> list:
