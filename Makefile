@@ -27,6 +27,7 @@
 #   make compare-volumes  volumes beside Ceph RBD if it is installed, the last release and fio
 #   make compare-space  raw bytes for each stored byte, beside MinIO, and the cost of reading compressed data (as root)
 #   make compare-sick  latencies with a sick or overloaded part, beside MinIO (as root); ARGS="--rows slow-disk --seconds 20"
+#   make compare-idle  what 3 to 60 idle nodes send and compute
 #   make fuzz     feed damaged bytes to every decoder, for FUZZ_SECONDS
 
 SHELL := /bin/bash
@@ -128,7 +129,7 @@ else ifeq ($(filter $(ARCH),$(OWN_ARCH) $(shell uname -m)),)
 $(error This machine cannot build for ARCH=$(ARCH). It builds for $(sort $(OWN_ARCH) arm64))
 endif
 
-.PHONY: help setup rocksdb build quick faultdev posix-suites run test test-long release-check check ruff mypy console console-tools collect programs bench-programs test-programs unit clusters long-test-programs unit-long clusters-long fuzz-smoke sim-smoke sim-run seed e2e e2e-needs e2e-parallel e2e-alone e2e-long budget test-times sim mixed-program sim-mixed sim-mutants previous soak figures counters counts scale bench fuzz venv guest clean-data deb tarball static arm-programs arm-static clients compare compare-files compare-nfs compare-volumes compare-sick compare-space compare-sites compare-backups compare-cold compare-renames
+.PHONY: help setup rocksdb build quick faultdev posix-suites run test test-long release-check check ruff mypy console console-tools collect programs bench-programs test-programs unit clusters long-test-programs unit-long clusters-long fuzz-smoke sim-smoke sim-run seed e2e e2e-needs e2e-parallel e2e-alone e2e-long budget test-times sim mixed-program sim-mixed sim-mutants previous soak figures counters counts scale bench fuzz venv guest clean-data deb tarball static arm-programs arm-static clients compare compare-files compare-nfs compare-volumes compare-sick compare-space compare-sites compare-backups compare-cold compare-renames compare-idle
 
 help:
 	@sed -n 's/^#   //p' Makefile
@@ -523,6 +524,9 @@ compare-sick: setup build faultdev venv
 compare-space: setup build faultdev venv
 	@PATH="$$PATH:$(CLIENTS)/conda/bin" PYTHONPATH=tests:tests/faults:benches BIXI_TEST_PROGRAM="$(BIN)" \
 	  "$(VENV)/bin/python" -P benches/compare_space.py $(or $(ARGS),--dir /dev/shm --write)
+
+compare-idle: setup build venv
+	@"$(VENV)/bin/python" benches/idle.py --program "$(BIN)" $(or $(ARGS),--write)
 
 compare-sites: setup build venv
 	@PATH="$(VENV)/bin:$$PATH" "$(VENV)/bin/python" benches/sites.py --program "$(BIN)" $(ARGS)

@@ -1,4 +1,4 @@
-"""Ceph on loopback, for RBD: a monitor and three BlueStore OSDs in files, with three copies and no client cache."""
+"""Ceph on loopback, for RBD: a monitor and BlueStore OSDs in files, with no client cache. Three keep three copies, and six keep 4+2."""
 
 import contextlib
 import pathlib
@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 from stores import Server, Store, free_address, fresh
 
-OSDS, POOL = 3, "rbd"
+POOL, STRIPED_POOL = "rbd", "stripes"
 SETTINGS = """[global]
 fsid = {cluster}
 mon host = [v2:{monitor}]
@@ -38,29 +38,32 @@ public addr = v2:{monitor}
 
 
 def is_installed() -> bool:
-    return all(map(shutil.which, ("ceph", "ceph-mon", "ceph-osd", "monmaptool", "rbd")))
+    return all(map(shutil.which, ("ceph", "ceph-mon", "ceph-osd", "monmaptool", "rados", "rbd")))
 
 
 class Ceph:
-    def __init__(self, store: Store) -> None:
-        self.store, self.conf = store, store.folder / "ceph.conf"
+    def __init__(self, store: Store, is_striped: bool) -> None:
+        self.store, self.conf, self.is_striped = store, store.folder / "ceph.conf", is_striped
 
     def run(self, *words: str | pathlib.Path) -> None:
         subprocess.run([*words, "--conf", self.conf], cwd=self.store.folder, check=True, capture_output=True, timeout=300)
+
+    def create_image(self, name: str, mib: int) -> None:
+        self.run("rbd", "create", f"{POOL}/{name}", f"--size={mib}M", *([f"--data-pool={STRIPED_POOL}"] if self.is_striped else []))
 
     def start(self, *words: str) -> None:
         self.store.add(Server([*words, "--foreground", "--conf", str(self.conf)], s3=""))
 
 
 @contextlib.contextmanager
-def ceph(parent: str | None) -> Iterator[Ceph]:
+def ceph(parent: str | None, is_striped: bool) -> Iterator[Ceph]:
     with fresh(Store, "", parent) as store:
-        cluster, monitor, running = str(uuid.uuid4()), free_address(), Ceph(store)
+        cluster, monitor, running = str(uuid.uuid4()), free_address(), Ceph(store, is_striped)
         running.conf.write_text(SETTINGS.format(cluster=cluster, monitor=monitor, folder=store.folder))
         running.run("monmaptool", "--create", "--fsid", cluster, "--addv", "a", f"[v2:{monitor}]", "monmap")
         running.run("ceph-mon", "--mkfs", "--id", "a", "--monmap", "monmap")
         running.start("ceph-mon", "--id", "a")
-        for osd in map(str, range(OSDS)):
+        for osd in map(str, range(6 if is_striped else 3)):
             (store.folder / f"osd{osd}").mkdir()
             identity = str(uuid.uuid4())
             running.run("ceph", "osd", "new", identity)
@@ -69,4 +72,9 @@ def ceph(parent: str | None) -> Iterator[Ceph]:
         running.run("ceph", "osd", "pool", "create", POOL, "32")
         # It returns once the pool takes writes.
         running.run("rbd", "pool", "init", POOL)
+        if is_striped:
+            running.run("ceph", "osd", "erasure-code-profile", "set", "four-two", "k=4", "m=2", "crush-failure-domain=osd")
+            running.run("ceph", "osd", "pool", "create", STRIPED_POOL, "32", "32", "erasure", "four-two")
+            running.run("ceph", "osd", "pool", "set", STRIPED_POOL, "allow_ec_overwrites", "true")
+            running.run("rados", "--pool", STRIPED_POOL, "put", "ready", running.conf)
         yield running

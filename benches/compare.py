@@ -1,7 +1,7 @@
 """Measures S3 in turns: Bixi, other builds of it, the stores on PATH and the machine's limit. Prints tables of medians.
 
-Each store runs as one process and as three, and `bixi bench s3` is the client of all. Machines vary within a minute, so
-all stores are up together and take turns at each row, and only figures of one run can be compared.
+Each store runs as three nodes with erasure coding and as one process, and `bixi bench s3` is the client of all. Machines vary
+within a minute, so all stores are up together and take turns at each row, and only figures of one run can be compared.
 """
 
 import argparse
@@ -27,7 +27,7 @@ from stores import Shape, Store
 from tables import number, publish
 
 BIXI, MINIO, LIMIT = "Bixi", "MinIO", "limit"
-ONE, THREE = "one process", "three processes"
+THREE, ONE = "three nodes", "one process"
 SAFEGUARDS = ("--versioning", "--encrypt")
 
 
@@ -43,9 +43,9 @@ class Workload:
     # For reads that no cache serves: how many objects are read once each.
     cold_objects: int = 0
 
-    @property
-    def is_striped(self) -> bool:
-        return self.op == "multipart"
+    def is_striped(self, setup: str) -> bool:
+        """Whether its store has six directories with 4+2. Otherwise Bixi keeps three copies."""
+        return setup == THREE or self.op == "multipart"
 
 
 GET_ONE = Workload("GET 4K, 1 at once", "get", 4 * KIB, 1)
@@ -74,9 +74,11 @@ SERIES = [
         [PUT, PUT_ENCRYPTED],
         [PUT_LONG],
     ],
+    [[Workload("PUT 64K, 16 at once", "put", 64 * KIB, 16)]],
     [[PUT_LARGE]],
     [[Workload("PUT 64M, 1 at once", "put", 64 * MIB, 1)]],
     [[MULTIPART]],
+    [[Workload("GET 64M, 2 at once", "get", 64 * MIB, 2)]],
 ]
 WORKLOADS = [workload for series in SERIES for group in series for workload in group]
 
@@ -146,7 +148,7 @@ class Turns:
         return bench(self.store, self.workload, *self.flags)
 
 
-def limit(workload: Workload, report: Any, args: argparse.Namespace) -> Figure:
+def limit(setup: str, workload: Workload, report: Any, args: argparse.Namespace) -> Figure:
     """fio with as many durable copies or shards; for cached reads, a server on loopback that does nothing."""
     size, depth = min(workload.size, MIB), workload.concurrency
     if workload.cold_objects:
@@ -155,7 +157,7 @@ def limit(workload: Workload, report: Any, args: argparse.Namespace) -> Figure:
         return Figure(report["limit"]["loopback_http_per_sec"])
     # One large body is several writes at once.
     depth = max(depth, min(workload.size // MIB, 4))
-    if workload.is_striped or (args.directories == 6 and workload.size >= MIB):
+    if workload.is_striped(setup) and workload.size >= MIB:
         return Figure(device.durable_writes(args.parent, 6, size // 4, depth, args.seconds) / 1.5 / workload.size)
     return Figure(device.durable_writes(args.parent, 3, size, depth, args.seconds) / 3 / workload.size)
 
@@ -165,17 +167,15 @@ Start = Callable[[], contextlib.AbstractContextManager[Store]]
 
 def columns(setup: str, is_striped: bool, args: argparse.Namespace) -> dict[str, Start]:
     """How each store of a table is started."""
-    processes = 1 if setup == ONE else 3
-    shape = Shape(processes, (6 if is_striped else args.directories) // processes)
+    shape = Shape(3, 2) if setup == THREE else Shape(1, 6 if is_striped else 3)
     builds = [(BIXI, shlex.quote(args.program)), *args.beside]
     starts: dict[str, Start] = {
         name: functools.partial(stores.bixi, line, shape, args.program, args.parent) for name, line in builds
     }
     if shutil.which("minio"):
-        # Its parity is at most half of the drives: 4+2, or else 2+2 in one process and 2+1 in three.
-        drives, parity = (shape, 2) if is_striped else (Shape(1, 4), 2) if setup == ONE else (Shape(3, 1), 1)
-        starts[MINIO] = functools.partial(stores.minio, drives, parity, args.program, args.parent)
-    if shutil.which("weed") and setup == ONE and not is_striped:
+        # It keeps no copies, so it gets 2+2 instead.
+        starts[MINIO] = functools.partial(stores.minio, shape if is_striped else Shape(1, 4), 2, args.program, args.parent)
+    if shutil.which("weed") and not is_striped:
         starts["SeaweedFS, one copy, no flush"] = functools.partial(stores.seaweedfs, args.program, args.parent)
     return starts
 
@@ -185,7 +185,7 @@ def run_series(results: Results, setups: list[str], series: list[list[Workload]]
         running = {
             (setup, name): stack.enter_context(start())
             for setup in setups
-            for name, start in columns(setup, series[0][0].is_striped, args).items()
+            for name, start in columns(setup, series[0][0].is_striped(setup), args).items()
         }
         for group in series:
             run_group(results, running, group, args)
@@ -206,9 +206,10 @@ def run_group(results: Results, running: dict[tuple[str, str], Store], group: li
             print(f"{workload.title}; {setup}, {name}: {number(figure.rate)}", file=sys.stderr)
         stores.wait_until_quiet(list(running.values()))
         # The rows of a group differ only in the settings of their buckets.
-        figure = limit(group[0], report, args)
-        for setup, workload in {place[:2] for place in turns}:
-            results.runs[setup, workload, LIMIT].append(figure)
+        for setup in dict.fromkeys(setup for setup, _ in running):
+            figure = limit(setup, group[0], report, args)
+            for workload in group:
+                results.runs[setup, workload, LIMIT].append(figure)
 
 
 def publish_rates(results: Results, setup: str, args: argparse.Namespace) -> None:
@@ -245,7 +246,6 @@ def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--program", required=True, help="the build of bixi to measure; also the client")
     parser.add_argument("--beside", nargs=2, action="append", default=[], metavar=("NAME", "'PROGRAM FLAGS'"))
-    parser.add_argument("--directories", type=int, choices=(3, 6), default=3, help="3 give copies:3, 6 give ec:4+2")
     parser.add_argument("--processes", type=int, choices=(1, 3), help="by default both")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=int, default=3)
@@ -261,7 +261,7 @@ def main() -> None:
     if not chosen:
         sys.exit(f"no row matches {args.only}; there are:\n" + "\n".join(workload.title for workload in WORKLOADS))
     stores.isolate()
-    setups = [setup for processes, setup in ((1, ONE), (3, THREE)) if args.processes in (None, processes)]
+    setups = [setup for processes, setup in ((3, THREE), (1, ONE)) if args.processes in (None, processes)]
     for series in SERIES:
         groups = [[workload for workload in group if workload in chosen] for group in series]
         if any(groups):

@@ -67,6 +67,7 @@ class Server:
     s3: str
     admin: str = dataclasses.field(default_factory=free_address)
     settings: dict[str, str] = dataclasses.field(default_factory=dict)
+    nbd: str = ""
 
 
 class Store:
@@ -152,10 +153,10 @@ class BixiCluster(Store):
     """Clients enter through a node that does not lead the metadata, as most do."""
 
     def wait_until_ready(self) -> None:
-        def has_all_voters() -> bool:
-            return bool((status := self.ask("status")) and status["meta"]["voters"] == len(self.servers))
+        def has_voters() -> bool:
+            return bool((status := self.ask("status")) and status["meta"]["voters"] >= min(len(self.servers), 3))
 
-        self.wait_for("every node votes", has_all_voters)
+        self.wait_for("three nodes vote", has_voters)
         super().wait_until_ready()
 
     def choose_entry(self) -> None:
@@ -211,14 +212,14 @@ def bixi(line: str, shape: Shape, client: str, parent: str | None) -> Iterator[S
         store.credentials = store.folder / "n0d0/credentials"
         for node in range(shape.processes):
             directories = [f"n{node}d{number}" for number in range(shape.directories)]
-            s3, admin = free_address(), free_address()
-            command = [program, "server", *directories, f"--s3-addr={s3}", f"--admin-addr={admin}", *flags]
+            s3, admin, nbd = free_address(), free_address(), free_address()
+            command = [program, "server", *directories, f"--s3-addr={s3}", f"--admin-addr={admin}", f"--nbd-addr={nbd}", *flags]
             if shape.processes > 1:
                 command.append(f"--internal-addr={free_address()}")
                 verb = ["join", join_token(store, program)] if node else ["init"]
                 described = [*directories, f"--name=n{node}", command[-1]]
                 subprocess.run([program, "cluster", *verb, *described], cwd=store.folder, check=True, capture_output=True)
-            store.add(Server(command, s3, admin))
+            store.add(Server(command, s3, admin, nbd=nbd))
         store.wait_until_ready()
         if shape.processes > 1:
             command = [program, "cluster", "set-redundancy", shape.redundancy, *store.admin_flags]

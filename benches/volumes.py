@@ -1,6 +1,7 @@
 """Measures volumes in turns: Bixi, other builds of it, Ceph's RBD if it is installed, and the disk. Prints medians.
 
-fio is the client of all, through NBD or librbd. Each round of writes gets a new store. Reads are of two volumes: one
+Each runs as three nodes with two disks each and 4+2, or with `--one-process` on three disks with three copies. fio is the client
+of all, through NBD or librbd. Each round of writes gets a new store. Reads are of two volumes: one
 was written in order, the other was then overwritten at random and has had a minute in which the server may defragment
 it. Both are larger than the read cache.
 """
@@ -77,8 +78,10 @@ class Service:
 
 
 def bixi(name: str, line: str, args: argparse.Namespace, stack: contextlib.ExitStack) -> Service:
-    nbd, shape = stores.free_address(), stores.Shape(1, args.directories)
-    store = stack.enter_context(stores.bixi(f"{line} --nbd-addr={nbd}", shape, args.program, args.parent))
+    shape = stores.Shape(1, 3) if args.one_process else stores.Shape(3, 2)
+    store = stack.enter_context(stores.bixi(line, shape, args.program, args.parent))
+    store.choose_entry()
+    nbd = store.servers[store.entry].nbd
 
     def create(volume: str) -> None:
         # Its own command line, since a newer one may ask for more than an older server knows.
@@ -89,21 +92,23 @@ def bixi(name: str, line: str, args: argparse.Namespace, stack: contextlib.ExitS
 
 
 def rbd(args: argparse.Namespace, stack: contextlib.ExitStack) -> Service:
-    running = stack.enter_context(ceph.ceph(args.parent))
+    running = stack.enter_context(ceph.ceph(args.parent, is_striped=not args.one_process))
     # librbd finds its settings only through the environment.
     os.environ["CEPH_CONF"] = str(running.conf)
     return Service(
         "Ceph RBD",
         running.store,
-        lambda volume: running.run("rbd", "create", f"{ceph.POOL}/{volume}", f"--size={VOLUME_BYTES // MIB}M"),
+        lambda volume: running.create_image(volume, VOLUME_BYTES // MIB),
         lambda volume: ["--ioengine=rbd", f"--pool={ceph.POOL}", f"--rbdname={volume}"],
     )
 
 
 def limit(workload: Workload, args: argparse.Namespace) -> float:
-    """Requests a second that the disk allows. A write has three durable copies, also where it is striped later."""
+    """Requests a second that the disk allows. A write has three durable copies, or six shards if it fills a stripe."""
     if "read" in workload.pattern:
         return device.reads(args.parent, workload.size, workload.depth, args.seconds) / workload.size
+    if workload.size >= MIB and not args.one_process:
+        return device.durable_writes(args.parent, 6, workload.size // 4, workload.depth, args.seconds) / 1.5 / workload.size
     return device.durable_writes(args.parent, 3, workload.size, workload.depth, args.seconds) / 3 / workload.size
 
 
@@ -156,7 +161,7 @@ def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--program", required=True, help="the build of bixi to measure")
     parser.add_argument("--beside", nargs=2, action="append", default=[], metavar=("NAME", "'PROGRAM FLAGS'"))
-    parser.add_argument("--directories", type=int, default=3, help="3 give copies:3, 6 give ec:4+2")
+    parser.add_argument("--one-process", action="store_true", help="with three copies, instead of three nodes with 4+2")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=int, default=2)
     parser.add_argument("--in", dest="parent", metavar="DIR", help="where the stores keep their data")
@@ -166,6 +171,8 @@ def arguments() -> argparse.Namespace:
 
 def main() -> None:
     args = arguments()
+    if args.one_process and args.write:
+        sys.exit("the manual's table is of three nodes")
     builds = [("Bixi", shlex.quote(args.program)), *args.beside]
     starts: list[Start] = [functools.partial(bixi, name, line, args) for name, line in builds]
     starts += [functools.partial(rbd, args)] if ceph.is_installed() else []

@@ -81,19 +81,23 @@ def cores() -> str:
 
 
 def sentences_of_readme() -> list[str]:
-    objects = [generated(PERFORMANCE, f"make compare, {setup}") for setup in ("one process", "three processes")]
+    objects = [generated(PERFORMANCE, "make compare, three nodes")]
     volumes = [generated(PERFORMANCE, "make compare-volumes")]
     many, single = (ratios(objects, [f"{verb} 4K, {count} at once" for verb in ("PUT", "GET")], "Bixi", "MinIO") for count in (16, 1))
-    large = ratios(objects, ["PUT 64M, 1 at once"], "MinIO", "Bixi")
+    medium = ratios(objects, ["PUT 1M, 8 at once", "GET 1M, 8 at once, not cached"], "Bixi", "MinIO")
+    large = ratios(objects, ["PUT 64M, 1 at once", "multipart 32M in parts of 8M, 8 at once, 4+2", "GET 64M, 2 at once"], "Bixi", "MinIO")
     writes = ratios(volumes, ["write 4K, 1 at once", "write 4K, 32 at once"], "Bixi", "Ceph RBD")
-    reads = ratios(volumes, ["read 1M in order, 8 at once", "the same after random writes"], "Ceph RBD", "Bixi")
+    in_order = ratios(volumes, ["first fill, 1M in order, 8 at once", "write 1M in order, 8 at once"], "Bixi", "Ceph RBD")
+    reads = ratios(volumes, ["read 1M in order, 8 at once", "the same after random writes"], "Bixi", "Ceph RBD")
     return [
         f"measured on {cores()} cores",
-        f"With 16 requests at once, Bixi serves {span(many)} times as many PUTs and GETs of 4 KiB as MinIO",
-        f"With one at a time, it serves {span(single)} times as many",
-        f"takes {span(writes)} times as many small durable writes as Ceph RBD",
-        f"single uploads of 64 MiB {span(large, 1)} times as fast",
-        f"read volumes sequentially {span([100 * (ratio - 1) for ratio in reads])} % faster",
+        f"| PUTs and GETs of 4 KiB, 16 at once | {span(many)} times MinIO |",
+        f"| the same, one at a time | {span(single)} times MinIO |",
+        f"| PUTs and uncached GETs of 1 MiB | {span(medium, 1)} times MinIO |",
+        f"| PUTs and GETs of 32 to 64 MiB | {span(large, 1)} times MinIO |",
+        f"| a volume's small durable writes | {span(writes)} times Ceph RBD |",
+        f"| a volume's sequential writes | {span(in_order, 1)} times Ceph RBD |",
+        f"| a volume's sequential reads | {span(reads, 1)} times Ceph RBD |",
         f"lists the {limits_count()} that decide",
     ]
 

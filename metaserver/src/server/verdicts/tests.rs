@@ -313,6 +313,21 @@ fn one_link_of_a_machine_is_not_blamed_while_load_may_hide_that_all_are_slow() {
 }
 
 #[test]
+fn healthy_node_echoes_three_peers_a_second_and_is_echoed_as_often_however_many_there_are() {
+    for count in [4, 10, 100] {
+        let mut cluster = Cluster::new(count);
+        let mut echoed = vec![0; count as usize];
+        let seconds = count - 1;
+        for node in (0..seconds).flat_map(|_| 0..count) {
+            let targets = cluster.verdicts.next_echo_targets(&format!("n{node}"), 64 << 10);
+            assert_eq!(targets.len(), 3);
+            targets.iter().for_each(|target| echoed[target.address.parse::<usize>().expect("a number")] += 1);
+        }
+        assert_eq!(echoed, vec![3 * seconds; count as usize]);
+    }
+}
+
+#[test]
 fn answer_stays_small_with_thousands_of_sick_disks_and_says_that_it_is_partial() {
     let verdict = |sickness: Sickness, nodes: &[u64], disks: Vec<u64>| proto::verdict::Verdict {
         sickness: sickness.into(),
