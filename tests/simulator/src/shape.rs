@@ -435,7 +435,11 @@ impl Shape {
             self.rates.drain = self.rates.drain.filter(|_| self.layout.chunkservers() > self.policy.shards());
         }
         self.cell_size = self.cell_size.min(16 << 10);
-        self.work.volumes.iter_mut().for_each(VolumeWork::write_large);
+        if let Some(work) = &mut self.work.volumes {
+            work.write_large();
+            // As in the product. An owner that expected longer chunks would take every full one for mostly dead, and never end compacting.
+            work.pace.chunk_len = work.pace.chunk_len.min(self.chunk_capacity);
+        }
     }
 
     /// Adds slow and hanging disks, and slow and cut links, each to some of the seeds.

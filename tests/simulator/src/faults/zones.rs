@@ -34,7 +34,9 @@ impl Faults {
         self.wait(CALM).await;
         let zone = self.below(ZONES);
         let chunks: Vec<usize> = (0..self.chunkservers()).filter(|index| index % ZONES == zone).collect();
-        if self.on.get() && self.damaged.get().is_none() && self.can_spare(&chunks) {
+        // A replica whose flush has failed just before the calm may not have been restarted yet.
+        let has_stopped_replica = self.cluster.metas().iter().flatten().any(|meta| meta.replica().stopped().is_some());
+        if self.on.get() && self.damaged.get().is_none() && !has_stopped_replica && self.can_spare(&chunks) {
             self.lose(zone, &chunks).await;
         }
         if self.on.get() {
