@@ -57,8 +57,8 @@ pub async fn run(cluster: Rc<Cluster>, layers: Layers) {
 pub async fn finish(cluster: &Cluster, layers: &Layers) -> Result {
     let editor = Editor::open(cluster, layers).await?;
     for key in 0..KEYS.len() {
-        if let Some(object) = editor.head(key).await? {
-            editor.read(&object).await?;
+        if editor.head(key).await?.is_some() {
+            editor.read(key).await?;
         }
         layers.objects.delete(&editor.bucket, &object_key(key), &Deletion::default()).await?;
     }
@@ -86,7 +86,7 @@ impl<'a> Editor<'a> {
             (0, _) => self.write(key, None).await,
             (1..=4, Some(object)) => self.write(key, Some(object)).await,
             (5..=7, Some(object)) => self.rename(key, object).await,
-            (8, Some(object)) => self.read(object).await,
+            (8, Some(_)) => self.read(key).await,
             _ => self.list().await,
         }
     }
@@ -148,8 +148,10 @@ impl<'a> Editor<'a> {
         Ok(())
     }
 
-    async fn read(&self, object: &ObjectInfo) -> Result {
-        let mut reader = self.objects.open(object, 0..object.size);
+    /// Like a GET, it has a lookup of its own. That of an edit does not list the object's blobs.
+    async fn read(&self, key: usize) -> Result {
+        let object = self.objects.head(&self.bucket, &object_key(key)).await?;
+        let mut reader = self.objects.open(&object, 0..object.size);
         let mut checksum = crc64(&[]);
         while let Some(piece) = reader.next().await? {
             checksum = crc64_after(checksum, &piece);
