@@ -179,7 +179,7 @@ async fn start_gateways(
     settings.provision.create_buckets(&objects, &root).await?;
     platform.spawn_worker(MemoryRelease::new(&layer.reader));
     let first = ClientStack { meta: meta.clone(), chunks: layer.clone(), objects: objects.clone() };
-    let handlers = reactors::spread_handler(platform, reactors, &storage.service, &storage.chunk_handler()).await?;
+    let handlers = reactors::spread_handler(meta.peers(), reactors, &storage.service, &storage.chunk_handler()).await?;
     let others = first.spread(&node.naming.stores, &handlers).await?;
     match others.last() {
         Some(last) => last.send(|stack| stack.chunks.spawn_executor(&stack.meta)),

@@ -1,5 +1,6 @@
 //! Metaserver client: finds the leader, keeps a session, makes commands exactly-once.
 
+mod any_replica;
 pub mod grants;
 mod heartbeat;
 
@@ -23,7 +24,7 @@ use proto::operations::{Ask, Body, Command, Query};
 use proto::outcome::{Outcome, Registered};
 use proto::plans::{CheckDisk, DiskChecked, Job, LeaseJobRequest, SealRequest, WriteAdvice};
 use proto::refusal::Refusal;
-use proto::rows::RedundancyRow;
+use proto::rows::{BucketKind, RedundancyRow};
 use proto::service::{Answer, Failure, Request, class, code};
 use proto::tree::lease::Leases;
 use proto::volume::AskVolumeKey;
@@ -84,6 +85,7 @@ struct MetaClientState {
     advice: Cell<WriteAdvice>,
     heard_level: Cell<u64>,
     verdicts: RefCell<heartbeat::HeardVerdicts>,
+    replica_choice: RefCell<any_replica::ReplicaChoice>,
     /// The cluster's redundancy, as reported in the reply to the last heartbeat.
     redundancy: Cell<Option<RedundancyRow>>,
     redundancy_changed: tokio::sync::Notify,
@@ -154,6 +156,7 @@ impl MetaClient {
             advice: Cell::default(),
             heard_level: Cell::default(),
             verdicts: RefCell::default(),
+            replica_choice: RefCell::default(),
             redundancy: Cell::default(),
             redundancy_changed: tokio::sync::Notify::new(),
             writers: RefCell::default(),
@@ -248,10 +251,7 @@ impl MetaClient {
         let mut last = MetaError::Unavailable("no replica answered".to_owned());
         let mut tried = 0;
         while clock.now() < deadline {
-            let address = {
-                let addresses = self.0.addresses.borrow();
-                addresses[self.0.at.get() % addresses.len()].clone()
-            };
+            let address = self.likely_leader();
             let timeout = if matches!(body, Request::CheckDisk(_)) { CHECK_TIMEOUT } else { CALL_TIMEOUT };
             let called = self.0.peers.call(&address, StoreId(0), request, body.clone(), Bytes::new(), timeout).await;
             match called {
@@ -285,6 +285,11 @@ impl MetaClient {
             }
         }
         Err(last)
+    }
+
+    fn likely_leader(&self) -> String {
+        let addresses = self.0.addresses.borrow();
+        addresses[self.0.at.get() % addresses.len()].clone()
     }
 
     /// Adds a leader that has joined the group since the replicas were last named, and tries it next.
@@ -449,7 +454,7 @@ impl MetaClient {
     /// [`MetaClient::query`] with the answer as it was sent.
     #[boxed(?Send)]
     pub(crate) async fn view(&self, ask: Ask) -> Result<Box<View>, MetaError> {
-        self.send_query(query_of(ask), PATIENCE).await
+        self.look_up(query_of(ask)).await
     }
 
     /// [`MetaClient::query`] for as long as the caller wants to wait.
@@ -461,9 +466,36 @@ impl MetaClient {
         Ok(Q::answer(*self.send_query(query_of(query.into()), patience).await?))
     }
 
-    /// [`MetaClient::view`], answered only if `generations` are current.
-    pub(crate) async fn view_at(&self, ask: Ask, generations: Generations) -> Result<Box<View>, MetaError> {
-        self.send_query(Query { generations: Some(generations), ..query_of(ask) }, PATIENCE).await
+    /// [`MetaClient::view`] about a bucket of this kind, answered only if `generations` are current.
+    #[boxed(?Send)]
+    pub(crate) async fn view_in_bucket(
+        &self,
+        kind: BucketKind,
+        ask: Ask,
+        generations: Option<Generations>,
+    ) -> Result<Box<View>, MetaError> {
+        let query = Query { generations, ..query_of(ask) };
+        match kind {
+            BucketKind::Flat => self.look_up(query).await,
+            BucketKind::Tree => self.send_query(query, PATIENCE).await,
+        }
+    }
+
+    /// Sends a lookup to any replica while the leader is busy. All else goes to the leader, as does what that replica refuses.
+    async fn look_up(&self, query: Query) -> Result<Box<View>, MetaError> {
+        if !query.is_lookup() {
+            return self.send_query(query, PATIENCE).await;
+        }
+        let answered = match self.replica_for_lookups() {
+            Some(replica) => Box::pin(self.ask_any_replica(&replica, query.clone())).await,
+            None => None,
+        };
+        let view = match answered {
+            Some(view) => view,
+            None => self.send_query(query, PATIENCE).await?,
+        };
+        self.0.replica_choice.borrow_mut().is_leader_busy = view.is_leader_busy;
+        Ok(view)
     }
 
     async fn send_query(&self, mut query: Query, patience: Duration) -> Result<Box<View>, MetaError> {

@@ -28,9 +28,12 @@ impl Objects {
     }
 
     pub(super) async fn authorized_query(&self, bucket: &BucketInfo, ask: Ask) -> Result<Box<View>, ObjectError> {
-        let Some(authorizer) = &bucket.authorization.0 else { return Ok(self.0.meta.view(ask).await?) };
+        let meta = &self.0.meta;
+        let Some(authorizer) = &bucket.authorization.0 else {
+            return Ok(meta.view_in_bucket(bucket.kind, ask, None).await?);
+        };
         for _ in 0..ATTEMPTS_MAX {
-            let view = self.0.meta.view_at(ask.clone(), authorizer.generations()).await?;
+            let view = meta.view_in_bucket(bucket.kind, ask.clone(), Some(authorizer.generations())).await?;
             if !view.old_generation {
                 return Ok(view);
             }

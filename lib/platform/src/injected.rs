@@ -289,21 +289,33 @@ mistakes! {
     OwnQueueBlamesPeer = "own-queue-blames-peer",
     /// A grant leaves out the disks of all other machines after one failed call to each.
     GrantCrowdsOneMachine = "grant-crowds-one-machine",
+    /// A replica answers a query with a read index that it had asked for before the query arrived.
+    ReadIndexAskedEarlier = "read-index-asked-earlier",
+    /// A leader names its commit index without confirming that it still leads.
+    ReadIndexUnconfirmed = "read-index-unconfirmed",
+    /// A replica answers a query before it has applied the read index.
+    ReadIndexNotAwaited = "read-index-not-awaited",
+    /// A replica reads an object's row from one state, and its blobs from a later one.
+    ReadOfTwoViews = "read-of-two-views",
+    /// A replica answers a query from its database, without the write buffer.
+    ReplicaReadSkipsBuffer = "replica-read-skips-buffer",
 }
 
 /// The mistakes that are switched on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct InjectedBugs(u128);
+pub struct InjectedBugs([u64; InjectedBug::ALL.len().div_ceil(64)]);
 
 impl InjectedBugs {
     /// Those of a list.
     pub fn of(bugs: &[InjectedBug]) -> InjectedBugs {
-        InjectedBugs(bugs.iter().fold(0, |bits, bug| bits | 1 << *bug as u64))
+        let mut switched = InjectedBugs::default();
+        bugs.iter().for_each(|bug| switched.0[*bug as usize / 64] |= 1 << (*bug as usize % 64));
+        switched
     }
 
     /// Whether the mistake is to be made.
     pub fn has(self, bug: InjectedBug) -> bool {
-        self.0 >> bug as u64 & 1 == 1
+        self.0[bug as usize / 64] >> (bug as usize % 64) & 1 == 1
     }
 }
 

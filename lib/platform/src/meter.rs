@@ -21,6 +21,8 @@ pub struct Meters {
     pub files: Meter,
     /// Raft proposals, until they are applied.
     pub proposals: Meter,
+    /// Queries that a replica of the metadata has answered without the leader's reactor.
+    pub replica_reads: Meter,
     pub lag: LagMeter,
     pub link_share: LinkShare,
     pub(crate) workers: Workers,

@@ -400,6 +400,9 @@ pub struct View {
     cold_nodes: Vec<ColdNode>,
     #[prost(message, optional, boxed, tag = "147")]
     path: Option<Box<PathView>>,
+    /// In the answer to a lookup: the next ones should go to any replica, to spare the leader's reactor.
+    #[prost(bool, tag = "200")]
+    pub is_leader_busy: bool,
 }
 
 impl View {

@@ -50,6 +50,7 @@ pub mod periodic_check;
 pub mod plans;
 pub mod query;
 pub mod question;
+pub mod read_index;
 pub mod refusal;
 pub mod remote;
 pub mod remote_place;

@@ -272,6 +272,9 @@ operations! {
         /// answers. Older leaders ignore them.
         #[prost(message, repeated, tag = "201")]
         pub follower_terms: Vec<query::FollowerTerm>,
+        /// The replica that gets it may answer, even if it does not lead. Older followers refuse it like any other query.
+        #[prost(bool, tag = "202")]
+        pub is_for_any_replica: bool,
     }
 
     pub enum Ask in ask -> QueryRule {

@@ -30,7 +30,7 @@ impl Request {
             Request::LeaseJob(_) | Request::Admit(_) | Request::Echo(_) => Roles::CHUNK,
             Request::Probe(_) => Roles::META,
             Request::Raft(_) | Request::JoinReplica(_) | Request::LogEnd(_) => Roles::META,
-            Request::SnapshotPage(_) => Roles::META,
+            Request::SnapshotPage(_) | Request::ReadIndex(_) | Request::FollowerTerm(_) => Roles::META,
             Request::SnapshotRows(_) => Roles::META.and(Roles::BACKUP),
             Request::BeginBackup(_) | Request::FollowLog(_) => Roles::BACKUP,
             Request::MetaState(_) => Roles::ALL,
@@ -84,6 +84,8 @@ impl Request {
             | Request::ExchangeAuthority(_)
             | Request::AddRootKey(_)
             | Request::LeaveReplica(_)
+            | Request::ReadIndex(_)
+            | Request::FollowerTerm(_)
             | Request::LogEnd(_) => Roles::META,
             Request::Site(_) => Roles::SITE,
             Request::ForwardVolume(_) | Request::ReadCold(_) | Request::RenewHost(_) | Request::StoppedReplicas(_) => {

@@ -6,7 +6,8 @@ use prost::{Message, Oneof};
 
 use crate::outcome::Outcome;
 use crate::{
-    ask, background, backup, chunk, cold_reads, forward, members, operations, plans, root_key, site, verdict, volume,
+    ask, background, backup, chunk, cold_reads, forward, members, operations, plans, read_index, root_key, site,
+    verdict, volume,
 };
 
 // Large kinds are boxed: a request is moved from future to future on its way.
@@ -113,6 +114,12 @@ pub enum Request {
     /// To a node: its replicas that do not serve. It is asked while no leader collects that.
     #[prost(message, tag = "46")]
     StoppedReplicas(plans::MetaStateRequest),
+    /// To the leader, from a replica that has queries to answer.
+    #[prost(message, tag = "47")]
+    ReadIndex(read_index::AskReadIndex),
+    /// To a follower, from a leader that confirms that it leads.
+    #[prost(message, tag = "48")]
+    FollowerTerm(plans::MetaStateRequest),
 }
 
 impl Request {
@@ -155,6 +162,8 @@ impl Request {
             Request::ReadCold(_) => "read-cold",
             Request::RenewHost(_) => "renew-host",
             Request::StoppedReplicas(_) => "stopped-replicas",
+            Request::ReadIndex(_) => "read-index",
+            Request::FollowerTerm(_) => "follower-term",
         }
     }
 
@@ -217,6 +226,10 @@ pub enum Answer {
     Site(Box<site::link::SiteAnswer>),
     #[prost(message, tag = "45")]
     StoppedReplicas(crate::query::health::StoppedReplicas),
+    #[prost(message, tag = "46")]
+    ReadIndex(read_index::ReadIndex),
+    #[prost(message, tag = "47")]
+    FollowerTerm(crate::query::FollowerTerm),
 }
 
 /// An acknowledgement without data.
@@ -332,7 +345,7 @@ pub struct RequestMessage {
     /// What is asked; absent = unknown to this build.
     #[prost(
         oneof = "Request",
-        tags = "1,2,3,4,5,6,7,8,15,18,19,20,21,22,23,24,25,26,27,30,31,32,33,34,35,36,37,38,39,40,41,42,43,44,45,46"
+        tags = "1,2,3,4,5,6,7,8,15,18,19,20,21,22,23,24,25,26,27,30,31,32,33,34,35,36,37,38,39,40,41,42,43,44,45,46,47,48"
     )]
     pub body: Option<Request>,
     /// The caller's incarnation of the cluster; see [`crate::incarnation`].
@@ -347,7 +360,7 @@ pub struct RequestMessage {
 /// An answer on the wire.
 #[derive(Clone, PartialEq, Message)]
 pub struct AnswerMessage {
-    #[prost(oneof = "Answer", tags = "1,2,3,4,5,6,7,15,20,21,22,23,24,25,26,27,28,29,40,41,42,43,44,45")]
+    #[prost(oneof = "Answer", tags = "1,2,3,4,5,6,7,15,20,21,22,23,24,25,26,27,28,29,40,41,42,43,44,45,46,47")]
     pub body: Option<Answer>,
     /// The incarnation in which the answering process has started.
     #[prost(uint64, tag = "100")]

@@ -100,6 +100,8 @@ impl Request {
             | Request::MetaState(_)
             | Request::JoinReplica(_)
             | Request::LogEnd(_)
+            | Request::ReadIndex(_)
+            | Request::FollowerTerm(_)
             | Request::LeaveReplica(_)
             | Request::JoinNode(_)
             | Request::ExchangeAuthority(_)

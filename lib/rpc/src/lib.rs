@@ -19,6 +19,7 @@ mod handshake;
 pub mod incarnation;
 mod links;
 pub mod peers;
+pub mod replica_readers;
 pub mod request;
 pub mod server;
 mod socket;

@@ -25,6 +25,7 @@ use crate::connection::Answered;
 use crate::follower_terms::FollowerTerms;
 use crate::incarnation::{Incarnation, superseded};
 use crate::links::{Links, Opener};
+use crate::replica_readers::{MakeReader, Registry, ReplicaReaders};
 use crate::request;
 use crate::watch::{Queueing, Watch};
 
@@ -37,11 +38,22 @@ pub fn split_address(address: &str) -> (&str, u64) {
     }
 }
 
+/// The store or replica that a call is meant for: the one that it names, or else the one in its address.
+fn addressee(address: &str, store: StoreId) -> StoreId {
+    if store.0 == 0 { StoreId(split_address(address).1) } else { store }
+}
+
 /// Calls inside the process that take longer than this are logged.
 const SLOW: Duration = Duration::from_secs(1);
 
 /// Which reactor of this process serves which address.
 type Routes = Shared<BTreeMap<String, Remote<Handler>>>;
+
+/// Serves the calls of one replica for which `Request::is_for_any_reactor` holds.
+pub trait ReplicaReader {
+    /// `peers` are those of the reactor on which the reader was made.
+    fn serve(self: Rc<Self>, peers: Peers, call: Call) -> LocalBoxFuture<'static, Reply>;
+}
 
 /// A call as its caller states it.
 pub struct Outbound<'a> {
@@ -64,6 +76,7 @@ struct PeersState {
     tls: Option<MutualTls>,
     incarnation: Incarnation,
     follower_terms: OnceCell<FollowerTerms>,
+    readers: ReplicaReaders<dyn ReplicaReader>,
     local: RefCell<BTreeMap<String, Handler>>,
     /// Present once the process has several reactors.
     routes: OnceCell<Routes>,
@@ -85,6 +98,7 @@ pub struct SharedPeers {
     tls: Option<MutualTls>,
     incarnation: Incarnation,
     follower_terms: FollowerTerms,
+    readers: Registry<Rc<dyn ReplicaReader>>,
     routes: Routes,
 }
 
@@ -94,6 +108,7 @@ impl SharedPeers {
         let peers = Peers::in_incarnation(platform.clone(), self.cluster, self.secret, self.tls, self.incarnation);
         peers.0.routes.get_or_init(|| self.routes);
         peers.0.follower_terms.get_or_init(|| self.follower_terms);
+        peers.0.readers.join(self.readers);
         peers
     }
 }
@@ -125,6 +140,7 @@ impl Peers {
             tls,
             incarnation,
             follower_terms: OnceCell::new(),
+            readers: ReplicaReaders::new(),
             local: RefCell::new(BTreeMap::new()),
             routes: OnceCell::new(),
             redirect: RefCell::new(None),
@@ -175,6 +191,24 @@ impl Peers {
         self.0.local.borrow_mut().insert(address.to_owned(), handler);
     }
 
+    /// Lets every reactor of the process serve a replica's reads. It replaces the earlier replica of this address.
+    pub fn register_reader(&self, address: &str, raft_id: u64, make: MakeReader<Rc<dyn ReplicaReader>>) {
+        self.0.readers.register(address, [raft_id, split_address(address).1], make);
+    }
+
+    /// The reader on this reactor that serves `body` for the replica of that number, if there is one.
+    pub fn reader_for(&self, replica: u64, body: &Request) -> Option<Rc<dyn ReplicaReader>> {
+        body.is_for_any_reactor().then(|| self.0.readers.get(replica))?
+    }
+
+    /// A handler that serves the reads of this process's replicas on this reactor, and leaves all other calls to `rest`.
+    pub fn serving_readers(self, rest: Handler) -> Handler {
+        Rc::new(move |call| match self.reader_for(call.store.0, &call.body) {
+            Some(reader) => reader.serve(self.clone(), call),
+            None => rest(call),
+        })
+    }
+
     /// The handler that is registered here for `address`.
     pub fn local_handler(&self, address: &str) -> Option<Handler> {
         self.0.local.borrow().get(address).cloned()
@@ -205,6 +239,7 @@ impl Peers {
             tls: self.0.tls.clone(),
             incarnation: self.0.incarnation.clone(),
             follower_terms: self.follower_terms().clone(),
+            readers: self.0.readers.registry().clone(),
             routes: routes.clone(),
         }
     }
@@ -323,6 +358,12 @@ impl Peers {
             let deadline = self.0.platform.clock().now() + timeout;
             Call { store, request, deadline, roles: Roles::ALL, body, payload }
         };
+        if call.body.is_for_any_reactor()
+            && self.is_in_process(address)
+            && let Some(reader) = self.reader_for(addressee(address, store).0, &call.body)
+        {
+            return Ok(reader.serve(self.clone(), for_handler(call)).await);
+        }
         if let Some(handler) = self.local_handler(address) {
             // Run as a task, so that a cancelled caller does not abort the handler halfway, just as with a remote call.
             let clock = self.0.platform.clock().clone();
@@ -345,8 +386,8 @@ impl Peers {
     async fn send_away(&self, call: Outbound<'_>, timeout_watch: &Watch) -> Result<Reply, CallError> {
         let Outbound { address, store, request, body, payload, timeout, class, watch } = call;
         let unreachable = |why: String| CallError::Unreachable { address: address.to_owned(), why };
-        let (machine, replica) = split_address(address);
-        let store = if store.0 == 0 { StoreId(replica) } else { store };
+        let machine = split_address(address).0;
+        let store = addressee(address, store);
         let opener =
             Opener { platform: &self.0.platform, cluster: self.cluster(), secret: &self.0.secret, tls: self.tls() };
         let connection = self.0.links.connection(machine, class, &body, opener).await.map_err(unreachable)?;

@@ -150,6 +150,7 @@ impl Replica {
 
     fn advance_state(&self, core: &mut Core, run: &AppliedRun) -> Result<(), StoreFault> {
         let entry_count = run.last_index - run.after_index;
+        self.publish(core);
         let fill = self.0.store.add_to_buffer(&run.changes, entry_count)?;
         if fill.entries == entry_count || is_full(fill) {
             self.0.buffer_grew.notify_one();

@@ -43,6 +43,7 @@ impl Replica {
         let core = &mut *self.0.core.borrow_mut();
         self.apply_deferred(core)?;
         let returns = self.take_inputs(core);
+        core.commit_awaited_entries();
         self.maintain_transfers(core);
         let mut outgoing: BTreeMap<u64, Vec<Message>> = BTreeMap::new();
         while core.raw.has_ready() && !core.has_backlog() {
@@ -245,6 +246,8 @@ impl Replica {
         // because it may have voted in a term that it has forgotten.
         let follows = core.raw.raft.state == StateRole::Follower && core.recovery.is_none();
         self.0.peers.follower_terms().set(self.0.config.raft_id, follows.then_some(core.raw.raft.term));
+        self.publish(core);
+        core.release_awaited_entries();
         let leads = core.raw.raft.state == StateRole::Leader;
         while core.reads_at.front().is_some_and(|(index, _)| *index <= core.applied) {
             if leads {

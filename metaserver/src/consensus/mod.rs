@@ -6,6 +6,7 @@
 //! ```
 //!
 //! A member that is behind gets old entries from the leader's disk (`catch_up`), or else a snapshot (`snapshot_sender`).
+//! Other reactors read what a replica has `published`, and make their reads linearizable by a `read_index`.
 
 mod applying;
 mod backlog;
@@ -18,12 +19,15 @@ mod damaged_state;
 mod entry_moves;
 mod event_loop;
 pub mod failed_entry;
+mod leader_load;
 mod local_rows;
 pub mod log;
 mod membership;
 mod old_entries;
 mod persist;
+mod published;
 mod read_ahead;
+pub(crate) mod read_index;
 mod recovery;
 mod recovery_state;
 pub mod replica;

@@ -155,6 +155,7 @@ impl Replica {
         }
         let core = &mut *self.0.core.borrow_mut();
         core.raw.on_persist_ready(group.number);
+        self.publish(core);
         for (to, messages) in outgoing {
             let back = group.returns.iter().position(|back| back.to == to).map(|at| group.returns.swap_remove(at));
             let left = match back {

@@ -18,6 +18,7 @@ use proto::operations::Command;
 use proto::outcome::Outcome;
 use proto::plans::{LogEnd, LogEndRequest};
 use proto::query::FollowerTerm;
+use proto::read_index::ReadIndex;
 use proto::service::{Failure, class, code};
 use raft::eraftpb::ConfChangeV2;
 use raft::prelude::{Message, MessageType};
@@ -32,6 +33,7 @@ use super::failed_entry::REMEDY_FOR_DAMAGE;
 use super::log::prewrite::PrewriteState;
 use super::log::segments::Segments;
 use super::log::{LogEntry, LogError, LogWriter, Vote};
+use super::published::{Progress, Published, Role};
 use super::recovery_state::Recovering;
 use super::shared_changes::SharedChanges;
 use super::snapshot_transfers::{Fetch, Transfers};
@@ -185,6 +187,8 @@ pub(super) struct Core {
     pub(super) reads_at: VecDeque<(u64, Vec<ReadWaiter>)>,
     pub(super) early_reads: Vec<ReadWaiter>,
     pub(super) next_read: u64,
+    /// The committed entries for which queries wait. Dropping a sender ends that wait.
+    pub(super) awaited_entries: Vec<(ReadIndex, oneshot::Sender<()>)>,
     pub(super) queue: VecDeque<ToPersist>,
     /// Committed entries that are applied before Raft gets anything new: by the next turn, or as a backlog before it.
     pub(super) deferred: Vec<SharedEntry>,
@@ -256,6 +260,7 @@ pub(super) struct ReplicaShared {
     /// The last term in which it answered a read as the leader.
     pub(super) read_term: Cell<u64>,
     pub(super) became_leader: Notify,
+    pub(super) published: Published,
     /// The start replayed many entries: flush soon, so that the next start need not.
     pub(super) flush_soon: Cell<bool>,
     /// See [`Replica::set_sick`].
@@ -345,14 +350,24 @@ impl Replica {
         self.is_leader() && self.0.read_term.get() == self.0.term.get()
     }
 
-    /// Whether this replica leads, and is a majority together with those of `followers` that are in its term. No later
-    /// leader had been elected when their terms were read, so a query that began before needs no read barrier.
+    /// Whether a query needs no read barrier, because `followers` confirm that this replica led when the query began. The leader must
+    /// also have applied all that is committed, since a follower may have shown that to another query.
     pub fn is_confirmed_by(&self, followers: &[FollowerTerm]) -> bool {
-        let raft = &self.0.core.borrow().raw.raft;
-        let agreeing = followers.iter().filter(|follower| follower.term == raft.term).map(|follower| follower.raft_id);
+        let core = self.0.core.borrow();
         self.has_read()
-            && raft.state == StateRole::Leader
-            && raft.prs().has_quorum(&agreeing.chain([raft.id]).collect())
+            && core.applied >= core.raw.raft.raft_log.committed
+            && self.0.published.look(|status| status.is_confirmed_by(followers))
+    }
+
+    /// See [`published`](super::published) for when this must be called.
+    pub(super) fn publish(&self, core: &Core) {
+        let raft = &core.raw.raft;
+        if self.0.stopped.borrow().is_none() {
+            let role = if core.recovery.is_none() { Role::of(raft) } else { Role::Undecided };
+            let progress =
+                Progress { role, term: raft.term, committed: raft.raft_log.committed, applied: core.applied };
+            self.0.published.set(progress, &core.mem.0.borrow().conf_state, &core.members, &self.0.store);
+        }
     }
 
     /// Receives messages from another replica, which the connection has authenticated. If the caller `takes_answers`,
@@ -596,7 +611,9 @@ impl Replica {
         self.0.buffer_grew.notify_one();
         self.0.config.shared_changes.clear();
         self.0.peers.follower_terms().set(self.0.config.raft_id, None);
+        self.0.published.withdraw();
         let mut core = self.0.core.borrow_mut();
+        core.awaited_entries.clear();
         core.waiting.clear();
         core.reads.clear();
         core.reads_at.clear();

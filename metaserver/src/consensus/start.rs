@@ -41,6 +41,7 @@ use super::log::prewrite::{PrewriteState, start_prewriting};
 use super::log::{LogConfig, LogEntry, LogError, LogWriter, Recovered, Tail, Vote};
 use super::membership::PeerDiscovery;
 use super::persist::StateFlush;
+use super::published::Published;
 use super::recovery_state::Recovering;
 use super::replica::{Core, Replica, ReplicaConfig, ReplicaShared, StartError};
 use super::snapshot_transfers::Transfers;
@@ -141,6 +142,7 @@ impl Replica {
             reads_at: VecDeque::new(),
             early_reads: Vec::new(),
             next_read: 1,
+            awaited_entries: Vec::new(),
             queue: VecDeque::new(),
             deferred: Vec::new(),
             applied: applied.0,
@@ -163,6 +165,7 @@ impl Replica {
         };
         let replica = Replica(Rc::new(ReplicaShared {
             start_number: platform.random().next_u64(),
+            published: Published::new(config.raft_id),
             platform: platform.clone(),
             peers,
             disk: disk.clone(),

@@ -36,6 +36,7 @@ use super::times::ServerTimes;
 use super::tree_leases::TreeLeases;
 use super::verdicts::Verdicts;
 use crate::apply::txn::{Row, Txn};
+use crate::consensus::read_index::SharedReplica;
 use crate::consensus::replica::{Replica, ReplicaError};
 use crate::store::StoreFault;
 
@@ -80,6 +81,7 @@ pub(crate) struct Context {
     pub platform: Platform,
     pub peers: Peers,
     pub replica: Replica,
+    pub shared_replica: SharedReplica,
     pub times: ServerTimes,
     /// The highest feature level that the program knows.
     pub known_level: u64,
@@ -120,6 +122,7 @@ impl Context {
         Context {
             tree_leases: Rc::new(TreeLeases::new(platform.clone(), replica.clone())),
             lock_queues: LockQueues::new(platform.clone(), replica.clone()),
+            shared_replica: replica.share(times.busy_percent),
             trees_with_saved_changes: RefCell::default(),
             space: SpaceState::default(),
             checks: PeriodicChecks::default(),

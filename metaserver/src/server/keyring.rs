@@ -1,20 +1,18 @@
 //! The root keys of a process. They wrap the keys of volumes, and derive or wrap the versions of KMS keys.
 
-use std::cell::RefCell;
-use std::rc::Rc;
-
 use crypto::data_key::WrappingKey;
 use crypto::envelope::{NAME_LEN, RootKey};
 use crypto::hash::sha256;
+use platform::shared::Shared;
 use proto::encryption::{KmsKeyRow, KmsStatus};
 use proto::rows::ClusterRow;
 
 /// Bytes that name a version of a KMS key, at the start of that version's wrapped form and of each key that it wraps.
 pub(crate) const VERSION_ID_LEN: usize = 8;
 
-/// The root key that a process was started with, and those that replace or preceded it. Clones share them.
+/// The root key that a process was started with, and those that replace or preceded it. Clones share them, on all reactors.
 #[derive(Clone, Default)]
-pub struct Keyring(Rc<RefCell<Vec<NamedKey>>>);
+pub struct Keyring(Shared<Vec<NamedKey>>);
 
 /// A root key with its name. The name is cached, because computing it takes a hash and every encrypted request looks a
 /// key up by name.
@@ -37,17 +35,17 @@ impl Keyring {
     }
 
     pub fn named(&self, name: &[u8]) -> Option<RootKey> {
-        self.0.borrow().iter().find(|key| key.name == name).map(|key| key.root.clone())
+        self.0.lock().iter().find(|key| key.name == name).map(|key| key.root.clone())
     }
 
     pub fn all(&self) -> Vec<RootKey> {
-        self.0.borrow().iter().map(|key| key.root.clone()).collect()
+        self.0.lock().iter().map(|key| key.root.clone()).collect()
     }
 
     pub fn add(&self, root: RootKey) {
         let name = root.name();
         if self.named(&name).is_none() {
-            self.0.borrow_mut().push(NamedKey { name, root });
+            self.0.lock().push(NamedKey { name, root });
         }
     }
 }

@@ -9,7 +9,7 @@
 //! placement/  tree_leases/   which disks get which shards (pure); what mounts cache, and its recall
 //! ```
 //!
-//! Each line uses only the lines below it. Every replica can name the leader; all other work is the leader's.
+//! Each line uses only the lines below it. Every replica can name the leader and answer lookups; all other work is the leader's.
 //! Heartbeats and queues are soft state that a new leader rebuilds; decisions are in Raft.
 
 mod allocator;

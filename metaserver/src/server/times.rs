@@ -27,6 +27,8 @@ pub struct ServerTimes {
     pub scan_page_rows: usize,
     /// The size of the echoes by which nodes measure their links, at most 64 KiB.
     pub echo_bytes: u32,
+    /// While the leader's reactor works for this share of its time, all replicas answer lookups. With 0 they always do.
+    pub busy_percent: u32,
 }
 
 impl Default for ServerTimes {
@@ -43,6 +45,7 @@ impl Default for ServerTimes {
             lifecycle_day: Duration::from_secs(24 * 3600),
             scan_page_rows: 4096,
             echo_bytes: 64 << 10,
+            busy_percent: 50,
         }
     }
 }

@@ -8,7 +8,8 @@
 //! Invariants: maps reach the database whole and in order, and each has the applied index of its last change. A map is read in
 //! front of the database until it is stored. After a failed write no later map is stored.
 //!
-//! It is thread-safe. Only the reactor adds changes, and any thread that needs them in the database stores them itself.
+//! It is thread-safe. Only the reactor adds changes, and any thread that needs them in the database stores them itself. Other reactors
+//! read a [`BufferView`], which later additions do not change.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -19,7 +20,7 @@ use super::{StoreFault, Visit};
 
 /// Counts the additions to a buffer.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Position(u64);
+pub struct Position(u64);
 
 /// How much was added to the active map.
 #[derive(Clone, Copy, Default)]
@@ -42,21 +43,95 @@ struct Maps {
     frozen: Map,
     stored: Position,
     fill: Fill,
+    /// The database has been replaced or closed.
+    is_discarded: bool,
 }
 
 #[derive(Clone, Default)]
 struct Map {
-    changes: Arc<Changes>,
+    /// Oldest first. There is more than one only while views hold some of them.
+    layers: Vec<Arc<Changes>>,
     /// The last addition that it includes.
     end: Position,
+}
+
+impl Map {
+    /// A layer that a view holds is not copied for each addition. It gets a new layer on top, and is copied only when that has
+    /// grown to half its size. So a row is copied a logarithmic number of times, and there are as few layers.
+    fn add(&mut self, changes: &Changes) {
+        if self.layers.last_mut().and_then(Arc::get_mut).is_none() {
+            self.layers.push(Arc::default());
+        }
+        self.layers.last_mut().into_iter().for_each(|top| Arc::make_mut(top).merge(changes));
+        while let [.., lower, upper] = &mut self.layers[..]
+            && (Arc::strong_count(lower) == 1 || lower.len() <= 2 * upper.len())
+        {
+            Arc::make_mut(lower).merge(upper);
+            self.layers.pop();
+        }
+        self.end.0 += 1;
+    }
+
+    fn merged(&self) -> Arc<Changes> {
+        let mut layers = self.layers.iter();
+        let mut all = layers.next().cloned().unwrap_or_default();
+        layers.for_each(|layer| Arc::make_mut(&mut all).merge(layer));
+        all
+    }
+}
+
+/// The changes of a write buffer at one instant. Over its database they give the state of that instant, for as long as
+/// [`WriteBuffer::still_covers`] says so.
+#[derive(Clone)]
+pub(super) struct BufferView {
+    layers: Vec<Arc<Changes>>,
+    /// The end of the last map that was frozen. The database gets no later change until another one is.
+    pub(super) frozen_end: Position,
+}
+
+impl BufferView {
+    /// The outer `None` means that the database has to be asked.
+    pub(super) fn get(&self, key: &[u8]) -> Option<Option<&[u8]>> {
+        self.layers.iter().rev().find_map(|layer| layer.get(key)).map(|change| change.value.as_deref())
+    }
+
+    /// See [`Changes::scan_over`].
+    pub(super) fn scan_over(
+        &self,
+        start: &[u8],
+        end: Option<&[u8]>,
+        visit: &mut Visit<'_>,
+        scan_database: &dyn Fn(&mut Visit<'_>) -> Result<(), StoreFault>,
+    ) -> Result<(), StoreFault> {
+        scan_layers(&self.layers, start, end, visit, scan_database)
+    }
+
+    /// Leaves out all changes, for an injected bug.
+    pub(super) fn forget_changes(&mut self) {
+        self.layers.clear();
+    }
+}
+
+fn scan_layers(
+    layers: &[Arc<Changes>],
+    start: &[u8],
+    end: Option<&[u8]>,
+    visit: &mut Visit<'_>,
+    scan_database: &dyn Fn(&mut Visit<'_>) -> Result<(), StoreFault>,
+) -> Result<(), StoreFault> {
+    match layers.split_last() {
+        Some((top, lower)) => {
+            top.scan_over(start, end, visit, |visit| scan_layers(lower, start, end, visit, scan_database))
+        }
+        None => scan_database(visit),
+    }
 }
 
 impl WriteBuffer {
     /// Adds the changes that `entry_count` log entries have made.
     pub(super) fn add(&self, changes: &Changes, entry_count: u64) -> Fill {
         let mut maps = self.maps();
-        Arc::make_mut(&mut maps.active.changes).merge(changes);
-        maps.active.end.0 += 1;
+        maps.active.add(changes);
         maps.fill.entries += entry_count;
         maps.fill.bytes += changes.rows().map(|(key, value)| key.len() + value.map_or(0, <[u8]>::len)).sum::<usize>();
         maps.fill
@@ -73,29 +148,31 @@ impl WriteBuffer {
     /// The outer `None` means that the database has to be asked.
     pub(super) fn get(&self, key: &[u8]) -> Option<Option<Bytes>> {
         let maps = self.maps();
-        maps.active.changes.get(key).or_else(|| maps.frozen.changes.get(key)).map(|change| change.value.clone())
+        let mut newest_first = maps.active.layers.iter().rev().chain(maps.frozen.layers.iter().rev());
+        newest_first.find_map(|layer| layer.get(key)).map(|change| change.value.clone())
     }
 
-    /// See [`Changes::scan_over`]. The database may receive the maps meanwhile, which changes nothing that is visited.
-    pub(super) fn scan_over(
-        &self,
-        start: &[u8],
-        end: Option<&[u8]>,
-        visit: &mut Visit<'_>,
-        scan_database: impl FnOnce(&mut Visit<'_>) -> Result<(), StoreFault>,
-    ) -> Result<(), StoreFault> {
+    pub(super) fn view(&self) -> BufferView {
         let maps = self.maps();
-        let active = Arc::clone(&maps.active.changes);
-        let frozen = Arc::clone(&maps.frozen.changes);
-        drop(maps);
-        active.scan_over(start, end, visit, |visit| frozen.scan_over(start, end, visit, scan_database))
+        let layers = maps.frozen.layers.iter().chain(&maps.active.layers).cloned().collect();
+        BufferView { layers, frozen_end: maps.frozen.end }
+    }
+
+    /// Whether the database has got no change yet that is later than the view, and is still in use.
+    pub(super) fn still_covers(&self, view: &BufferView) -> bool {
+        let maps = self.maps();
+        maps.frozen.end == view.frozen_end && !maps.is_discarded
+    }
+
+    pub(super) fn discard(&self) {
+        self.maps().is_discarded = true;
     }
 
     /// Freezes the active map, unless the frozen one is not stored yet.
     pub(super) fn freeze(&self) {
         let maps = &mut *self.maps();
         if maps.frozen.end == maps.stored {
-            maps.frozen = Map { changes: std::mem::take(&mut maps.active.changes), end: maps.active.end };
+            maps.frozen = Map { layers: std::mem::take(&mut maps.active.layers), end: maps.active.end };
             maps.fill = Fill::default();
         }
     }
@@ -114,10 +191,10 @@ impl WriteBuffer {
         while fault.is_none() && !is_stored() {
             self.freeze();
             let frozen = self.maps().frozen.clone();
-            *fault = write(&frozen.changes).err();
+            *fault = write(&frozen.merged()).err();
             if fault.is_none() {
                 let mut maps = self.maps();
-                maps.frozen.changes = Arc::default();
+                maps.frozen.layers.clear();
                 maps.stored = frozen.end;
             }
         }
@@ -163,6 +240,30 @@ mod tests {
         buffer.store_up_to(buffer.end(), &write).expect("stored");
         let deletions = ["again", "frozen", "old"].map(|key| (key.into(), None)).to_vec();
         assert_eq!(batches.take(), [vec![("frozen".into(), Some("1".into()))], deletions]);
+    }
+
+    #[test]
+    fn views_keep_their_instant_and_cost_few_layers() {
+        let buffer = WriteBuffer::default();
+        let mut views = Vec::new();
+        for number in 0..1000 {
+            buffer.add(&change(&format!("{number:04}"), Some("1"), true), 1);
+            buffer.add(&change(&format!("{:04}", number / 2), None, false), 1);
+            views.push(buffer.view());
+        }
+        for (number, view) in views.iter().enumerate() {
+            let mut seen = Vec::new();
+            let mut visit = |key: &[u8], _: &[u8]| {
+                seen.push(String::from_utf8_lossy(key).into_owned());
+                true
+            };
+            view.scan_over(b"", None, &mut visit, &|_| Ok(())).expect("scanned");
+            assert_eq!(seen, Vec::from_iter((number / 2 + 1..=number).map(|kept| format!("{kept:04}"))));
+            assert!(view.layers.len() <= 10, "{} layers", view.layers.len());
+        }
+        assert!(buffer.still_covers(&views[0]));
+        buffer.freeze();
+        assert!(!buffer.still_covers(&views[0]) && buffer.still_covers(&buffer.view()));
     }
 
     #[test]

@@ -32,6 +32,10 @@ impl Changes {
         self.0.iter().map(|(key, change)| (key.as_slice(), change.value.as_deref()))
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
     pub(crate) fn get(&self, key: &[u8]) -> Option<&Change> {
         self.0.get(key)
     }

@@ -88,6 +88,12 @@ impl HotRows {
         }
     }
 
+    pub(super) fn clear(&mut self) {
+        self.rows.clear();
+        self.objects.clear();
+        self.object_bytes = 0;
+    }
+
     /// Updates a cached row after a change.
     pub(super) fn change(&mut self, key: &[u8], value: Option<&[u8]>) {
         match value {

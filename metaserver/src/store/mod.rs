@@ -7,7 +7,7 @@
 //! Applied changes first gather in a write `buffer`. Reads on the reactor look there first. All other reads, and flushes, wait
 //! until the changes before them are stored.
 //!
-//! A snapshot leaves one store through a `view`, in the form of `page`, and enters another as a `staged` state.
+//! Other reactors read the state through its `shared` handle. A snapshot leaves one store through a `view`, in the form of `page`, and enters another as a `staged` state.
 
 pub(crate) mod buffer;
 pub mod changes;
@@ -27,6 +27,7 @@ mod reads;
 pub mod rocks;
 pub(crate) mod row_hash;
 mod row_limit;
+pub mod shared;
 pub(crate) mod staged;
 pub mod view;
 
@@ -154,6 +155,9 @@ pub trait DiskStore {
     /// closed.
     fn reader(&self, job: FrozenJob, kind: ReadKind) -> Result<Box<dyn FnOnce() + Send>, StoreFault>;
 
+    /// The database in use, for other threads. Fails if the store is closed.
+    fn share(&self) -> Result<Arc<dyn shared::SharedDatabase>, StoreFault>;
+
     /// See [`StateStore::size_bytes`].
     fn size_bytes(&self) -> u64;
 
@@ -215,7 +219,8 @@ impl StateStore {
 
     /// Visits keys in `start..end` (`None` = to the end) in byte order until `visit` returns `false`.
     pub fn scan(&self, start: &[u8], end: Option<&[u8]>, visit: &mut Visit<'_>) -> Result<(), StoreFault> {
-        self.buffer.borrow().scan_over(start, end, visit, |visit| match &self.database {
+        let buffer = self.buffer.borrow().view();
+        buffer.scan_over(start, end, visit, &|visit| match &self.database {
             Database::Disk(store) => store.scan(start, end, visit),
             Database::Memory(store) => FrozenState::scan(store, start, end, &mut |key, value| {
                 store.count_read();
@@ -401,7 +406,7 @@ impl StateStore {
     }
 
     fn discard_buffer(&self) {
-        self.buffer.take();
+        self.buffer.take().discard();
     }
 }
 

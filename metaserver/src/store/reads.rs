@@ -17,7 +17,7 @@ pub(super) const LOOKUP_ROWS_MAX: usize = 5000;
 /// See [`StateStore::look_up_many`].
 const SMALL_TABLE_ROWS_MAX: usize = 128;
 /// In a simulation, one of this many reads misses the cache.
-const SIMULATED_MISS_ODDS: u64 = 8;
+pub(super) const SIMULATED_MISS_ODDS: u64 = 8;
 
 type AnyResult = Result<Box<dyn Any + Send>, StoreFault>;
 type AnyRead = Box<dyn FnOnce(&dyn FrozenState) -> AnyResult + Send>;

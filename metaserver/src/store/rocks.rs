@@ -6,10 +6,12 @@
 
 mod blob_files;
 pub mod cache;
+mod cache_only;
 pub mod database;
 mod directory;
 mod errors;
 mod misses;
+mod shared;
 mod staging;
 mod tombstones;
 
@@ -20,23 +22,21 @@ use std::sync::Arc;
 
 use platform::Platform;
 use proto::keys::table;
-use rocksdb::{DB, ErrorKind, ReadOptions, ReadTier, Snapshot, WaitForCompactOptions};
+use rocksdb::{DB, ReadOptions, WaitForCompactOptions};
 
 use self::blob_files::BlobCollection;
+use self::cache_only::CacheOnlyReads;
 use self::database::{Tuning, write};
 use self::directory::StateDirectory;
 use self::errors::fault_of;
-use self::misses::MissStreak;
+use self::shared::{RocksView, SharedRocks};
 use self::staging::RocksStaging;
-use self::tombstones::{Reports, Tombstones, scan};
+use self::tombstones::{Tombstones, scan};
 use super::changes::Changes;
 use super::damage::DamageRecord;
 use super::hot;
-use super::{DiskStore, FrozenJob, FrozenState, ReadKind, Staging, StoreFault, Visit, Writer};
-
-/// A lookup that has to skip more deleted rows than this in one step, or has skipped more when it begins another scan,
-/// leaves the reactor.
-const SKIPPED_ON_REACTOR_MAX: u64 = 5_000;
+use super::shared::SharedDatabase;
+use super::{DiskStore, FrozenJob, ReadKind, Staging, StoreFault, Visit, Writer};
 
 /// A RocksDB in a directory.
 pub struct RocksStore {
@@ -44,14 +44,9 @@ pub struct RocksStore {
     tombstones: Tombstones,
     blob_collection: BlobCollection,
     rows_read: Cell<u64>,
-    /// While this is set, reads must not go to the disk. The next field records whether a read would have had to.
+    /// While this is set, reads must not go to the disk.
     is_cache_only: Cell<bool>,
-    has_missed: Cell<bool>,
-    /// The deleted rows that scans have skipped since the last cache-only read began.
-    skipped_count: Cell<u64>,
-    object_misses: MissStreak,
-    /// The options for cache-only reads. They are kept because creating them costs about as much as a read.
-    cache_only: ReadOptions,
+    cache_only: CacheOnlyReads,
 }
 
 impl RocksStore {
@@ -78,10 +73,7 @@ impl RocksStore {
             blob_collection: BlobCollection::default(),
             rows_read: Cell::default(),
             is_cache_only: Cell::new(false),
-            has_missed: Cell::new(false),
-            skipped_count: Cell::new(0),
-            object_misses: MissStreak::default(),
-            cache_only: cache_only(),
+            cache_only: CacheOnlyReads::default(),
         }
     }
 
@@ -100,45 +92,23 @@ impl RocksStore {
         self.directory.db()
     }
 
-    /// Fails, and sets `has_missed`, if the row would have to be read from the disk or is likely to.
-    fn get_cached(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
-        if hot::is_of_object(key) && !self.object_misses.ask_to_try() {
-            self.has_missed.set(true);
-            return Err(StoreFault::of("get", "the cache was not tried"));
-        }
-        let db = self.db()?;
-        db.get_opt(key, &self.cache_only).map_err(|error| self.fault(&db, "get", &error))
-    }
-
     fn fault(&self, db: &DB, what: &str, error: &rocksdb::Error) -> StoreFault {
-        self.has_missed.set(self.has_missed.get() || error.kind() == ErrorKind::Incomplete);
         self.damage().passing(fault_of(db, what, error))
     }
-}
-
-fn cache_only() -> ReadOptions {
-    let mut options = ReadOptions::default();
-    options.set_read_tier(ReadTier::BlockCache);
-    options.set_max_skippable_internal_keys(SKIPPED_ON_REACTOR_MAX);
-    options
 }
 
 impl DiskStore for RocksStore {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
         self.rows_read.update(|count| count + 1);
-        // Only lookups of objects, blobs and tree rows keep the block cache from counting as idle, because workers and
-        // gateways poll the other tables all the time.
-        if matches!(key.first(), Some(&(table::OBJECT | table::BLOB | table::TREE_ROW))) {
-            self.directory.tuning.cache.note_lookup();
-        }
+        self.directory.tuning.cache.note_lookup(key);
         let hot = hot::is_hot(key);
         if hot && let Some(known) = self.directory.hot.borrow_mut().get(key) {
             return Ok(known);
         }
+        let db = self.db()?;
         let value = if self.is_cache_only.get() {
-            self.get_cached(key)?
+            self.cache_only.get(&db, key).map_err(|fault| self.damage().passing(fault))?
         } else {
-            let db = self.db()?;
             db.get(key).map_err(|error| self.fault(&db, "get", &error))?
         };
         if hot {
@@ -148,34 +118,38 @@ impl DiskStore for RocksStore {
     }
 
     fn scan(&self, start: &[u8], end: Option<&[u8]>, visit: &mut Visit<'_>) -> Result<(), StoreFault> {
-        if self.is_cache_only.get() && self.skipped_count.get() > SKIPPED_ON_REACTOR_MAX {
-            self.has_missed.set(true);
-            return Err(StoreFault::of("scan", "too many deleted rows for the reactor"));
-        }
         let db = self.db()?;
-        let mut options = if self.is_cache_only.get() { cache_only() } else { ReadOptions::default() };
-        if let Some(end) = end {
-            options.set_iterate_upper_bound(end.to_vec());
-        }
+        let reports = self.tombstones.reports();
         let mut count_and_visit = |key: &[u8], value: &[u8]| {
             self.rows_read.update(|count| count + 1);
             visit(key, value)
         };
-        let scanned =
-            scan(db.raw_iterator_opt(options), start, end, Some(self.tombstones.reports()), &mut count_and_visit);
-        let skipped_count = scanned.map_err(|error| self.fault(&db, "scan", &error))?;
-        self.skipped_count.update(|count| count + skipped_count);
-        Ok(())
+        if self.is_cache_only.get() {
+            let scanned = self.cache_only.scan(&db, start, end, reports, &mut count_and_visit);
+            return scanned.map_err(|fault| self.damage().passing(fault));
+        }
+        let mut options = ReadOptions::default();
+        if let Some(end) = end {
+            options.set_iterate_upper_bound(end.to_vec());
+        }
+        let scanned = scan(db.raw_iterator_opt(options), start, end, Some(reports), &mut count_and_visit);
+        scanned.map(drop).map_err(|error| self.fault(&db, "scan", &error))
     }
 
     fn read_cached(&self, read: &mut dyn FnMut()) -> bool {
         self.is_cache_only.set(true);
-        self.skipped_count.set(0);
-        read();
+        let is_hit = self.cache_only.look_up(read);
         self.is_cache_only.set(false);
-        let is_hit = !self.has_missed.take();
-        self.object_misses.end_lookup(is_hit);
         is_hit
+    }
+
+    fn share(&self) -> Result<Arc<dyn SharedDatabase>, StoreFault> {
+        Ok(Arc::new(SharedRocks {
+            db: Arc::downgrade(&self.db()?),
+            cache: self.directory.tuning.cache.clone(),
+            reports: self.tombstones.reports().clone(),
+            damage: self.damage(),
+        }))
     }
 
     fn reader(&self, job: FrozenJob, kind: ReadKind) -> Result<Box<dyn FnOnce() + Send>, StoreFault> {
@@ -286,41 +260,13 @@ impl DiskStore for RocksStore {
     }
 }
 
-struct RocksView<'a> {
-    db: &'a DB,
-    snapshot: Snapshot<'a>,
-    /// Whether reads add blocks to the cache. Long scans do not, since they would evict what requests need.
-    fills_cache: bool,
-    /// `None` for long-lived views: the ranges that they report would be whole tables.
-    reports: Option<Reports>,
-    damage: DamageRecord,
-}
-
-impl FrozenState for RocksView<'_> {
-    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
-        let mut options = ReadOptions::default();
-        options.fill_cache(self.fills_cache);
-        self.snapshot.get_opt(key, options).map_err(|error| self.damage.passing(fault_of(self.db, "get", &error)))
-    }
-
-    fn scan(&self, start: &[u8], end: Option<&[u8]>, visit: &mut Visit<'_>) -> Result<(), StoreFault> {
-        let mut options = ReadOptions::default();
-        if let Some(end) = end {
-            options.set_iterate_upper_bound(end);
-        }
-        options.fill_cache(self.fills_cache);
-        let scanned = scan(self.snapshot.raw_iterator_opt(options), start, end, self.reports.as_ref(), visit);
-        scanned.map(drop).map_err(|error| self.damage.passing(fault_of(self.db, "scan", &error)))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::fs;
     use std::time::Duration;
 
     use super::*;
-    use crate::store::StateStore;
+    use crate::store::{FrozenState, StateStore};
 
     #[test]
     fn it_is_closed_only_when_no_thread_uses_its_files() {

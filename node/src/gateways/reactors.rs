@@ -14,6 +14,7 @@ use platform::reactor::remote::Remote;
 use platform::reactor::{Reactor, ReactorEnded};
 use platform::worker::{Next, Problem, StepResult, Worker};
 use rpc::call::{Handler, forward};
+use rpc::peers::Peers;
 
 use super::ChunkLayer;
 use crate::NodeError;
@@ -71,20 +72,23 @@ pub fn start_others(platform: &Platform, ReactorCount(count): ReactorCount) -> R
     started.map_err(|error| NodeError::new(format!("cannot start {count} threads: {error}; lower --threads")))
 }
 
-/// Returns a handler for each of the `others` that sends requests for stores straight to those stores, and all other
-/// requests to `first`. Fails if the process is stopping.
+/// Returns a handler for each of the `others`. It sends requests for stores straight to those stores, serves the reads of replicas
+/// itself, and sends all other requests to `first`. Fails if the process is stopping.
 pub async fn spread_handler(
-    platform: &Platform,
+    peers: &Peers,
     others: &[Reactor],
     stores: &ChunkService,
     first: &Handler,
 ) -> Result<Vec<Remote<Handler>>, NodeError> {
+    let platform = peers.platform();
     let first = Remote::new(platform, first.clone());
     let build = others.iter().map(|reactor| {
         let stores = stores.clone();
         let first = first.clone();
+        let peers = peers.share();
         platform.run_on(reactor, move |platform| {
-            std::future::ready(Remote::new(platform, stores.handler(platform, forward(platform, first))))
+            let rest = peers.on(platform).serving_readers(forward(platform, first));
+            std::future::ready(Remote::new(platform, stores.handler(platform, rest)))
         })
     });
     Ok(futures_util::future::try_join_all(build).await?)

@@ -204,7 +204,7 @@ impl Storage {
         };
         let config = crate::port::internal(&node.peers, config.call_bytes);
         let handler = node_service.clone().handler();
-        let others = reactors::spread_handler(platform, others, &self.service, &handler).await?;
+        let others = reactors::spread_handler(&node.peers, others, &self.service, &handler).await?;
         platform.tasks().spawn(rpc::server::serve_spread(platform.clone(), port.listener, config, handler, others));
         platform.spawn_worker(node_service.clone().renewal());
         Ok(node_service)

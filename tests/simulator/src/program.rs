@@ -67,6 +67,9 @@ struct Args {
     /// Give each process two or three reactors in every seed, not in half of them.
     #[arg(long)]
     reactors: bool,
+    /// Let all replicas answer lookups in every seed, and read a few keys often through elections, pauses and cut links.
+    #[arg(long)]
+    followers: bool,
     /// Run whole nodes instead, which found and join a cluster, choose its voters and restart.
     #[arg(long)]
     nodes: bool,
@@ -155,6 +158,7 @@ impl Args {
             versions: self.versions,
             edits: self.edits,
             reactors: self.reactors,
+            followers: self.followers,
             nodes: self.nodes,
             recovery: self.recovery,
             hosts: self.hosts,
@@ -177,6 +181,7 @@ impl Args {
             (self.versions, " VERSIONS=1"),
             (self.edits, " EDITS=1"),
             (self.reactors, " REACTORS=1"),
+            (self.followers, " FOLLOWERS=1"),
             (self.nodes, " NODES=1"),
             (self.recovery, " RECOVERY=1"),
             (self.hosts, " HOSTS=1"),
@@ -436,6 +441,7 @@ fn finish(sum: &Sum, took: Duration, args: &Args) -> i32 {
         || args.files
         || args.versions
         || args.edits
+        || args.followers
         || args.space
         || REVISION.get().is_some();
     i32::from(!sum.failed.is_empty() || !enough)

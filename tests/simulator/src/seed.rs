@@ -53,6 +53,8 @@ pub struct Options {
     pub edits: bool,
     /// Always give each process several reactors.
     pub reactors: bool,
+    /// Always let all replicas answer lookups, and read a few keys often while leaders change.
+    pub followers: bool,
     /// Run whole nodes that found and join a cluster (`membership`) instead.
     pub nodes: bool,
     /// Run whole nodes whose metadata is lost and recovered.
@@ -103,7 +105,7 @@ impl Options {
 
     /// Whether nothing is asked of the seed's cluster: no bug, no workload, and no other revision.
     fn is_ordinary(&self) -> bool {
-        let has_workload = self.volumes || self.files || self.versions || self.edits || self.reactors;
+        let has_workload = self.volumes || self.files || self.versions || self.edits || self.reactors || self.followers;
         !has_workload && self.injected.is_empty() && self.profile.is_none() && REVISION.get().is_none()
     }
 
@@ -179,13 +181,16 @@ pub fn run(seed: u64, options: &Options) -> Report {
     if options.reactors {
         shape.have_reactors();
     }
+    if options.followers {
+        shape.have_follower_reads();
+    }
     if options.versions {
         shape.have_versions();
     }
     if options.edits {
         shape.have_edits();
     }
-    if (options.files || options.versions || options.edits) && !options.volumes {
+    if (options.files || options.versions || options.edits || options.followers) && !options.volumes {
         (shape.work.volumes, shape.rates.owner) = (None, None);
     }
     run_in(shape, story)

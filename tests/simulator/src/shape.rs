@@ -271,7 +271,12 @@ fn rates(draw: &Draw) -> Rates {
     Rates { crash_chunk: rates.crash_chunk.or(Some(Duration::from_secs(15))), ..rates }
 }
 
-fn times(draw: &Draw) -> ServerTimes {
+/// A simulated reactor is never busy, so half of the seeds pretend that the leader's always is.
+pub(crate) fn busy_percent(seed: u64) -> u32 {
+    *Draw::new(seed ^ 0x6275_7379).pick(&[0, ServerTimes::default().busy_percent])
+}
+
+fn times(seed: u64, draw: &Draw) -> ServerTimes {
     ServerTimes {
         backup_wait: ServerTimes::default().backup_wait,
         disk_silent: draw.millis(2000, 4000),
@@ -285,6 +290,7 @@ fn times(draw: &Draw) -> ServerTimes {
         lifecycle_day: Duration::from_secs(2),
         scan_page_rows: *draw.pick(&[3, 20, 4096]),
         echo_bytes: TINY_ECHO_BYTES,
+        busy_percent: busy_percent(seed),
     }
 }
 
@@ -329,7 +335,7 @@ impl Shape {
             keep_entries: *meta.pick(&[2, 20, 1000]),
             catch_up: catch_up(&Draw::new(seed ^ 0x7061_6765)),
             reactors: *Draw::new(seed ^ 0x7265_6163).pick(&[1, 1, 2, 3]),
-            times: times(&draw),
+            times: times(seed, &draw),
             safety: draw.millis(32_000, 44_000),
             work: work(&draw),
             rates: rates(&draw),
@@ -481,6 +487,30 @@ impl Shape {
         }
     }
 
+    /// Lets all replicas answer lookups, mostly of a few small objects that keep changing, while the replicas lose their power, are
+    /// paused and are cut off.
+    pub fn have_follower_reads(&mut self) {
+        let draw = Draw::new(self.seed ^ 0x666f_6c6c);
+        self.times.busy_percent = 0;
+        self.have_reactors();
+        self.rates = Rates {
+            crash_meta: rate(&draw, 0.7, 4, 15),
+            pause: rate(&draw, 0.8, 1, 5),
+            split: rate(&draw, 0.8, 3, 12),
+            partition: rate(&draw, 0.4, 5, 20),
+            one_way: rate(&draw, 0.4, 5, 20),
+            cut_link: rate(&draw, 0.4, 3, 12),
+            slow_disk: self.rates.slow_disk,
+            meta_damage: self.rates.meta_damage,
+            ..Rates::default()
+        };
+        self.reduce_other_work();
+        self.work.think /= 15;
+        self.work.registers = draw.between(1, 3) as u32;
+        self.work.mix = [3.0, 1.0, 8.0, 0.5, 0.5, 0.2, 0.5, 0.0];
+        self.work.sizes = [0.1, 4.0, 0.3, 0.0, 0.0];
+    }
+
     /// Adds mounts, with frequent crashes and with sessions short enough for a partition to end them.
     pub fn have_files(&mut self) {
         let draw = Draw::new(self.seed ^ 0x6669_6c65);
@@ -544,6 +574,7 @@ impl Shape {
             times.session_silent,
         );
         line.push_str(&format!(", {} reactors, {:?}", self.reactors, self.layout));
+        line.extend((times.busy_percent == 0).then_some(", lookups at all replicas"));
         let network = [
             ("slow", machine.net_slow),
             ("loss", machine.loss),

@@ -5,6 +5,8 @@
 
 /// Marks set by the code.
 pub const PLACES: &[&str] = &[
+    "replica answers a lookup",
+    "replica waits for its read index",
     "vote state written",
     "append leaves a machine that straggles",
     "leader calls a part sick",

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use metaserver::consensus::replica::CatchUpConfig;
+use metaserver::server::times::ServerTimes;
 use platform::injected::InjectedBug;
 use types::redundancy::Redundancy;
 
@@ -192,8 +193,20 @@ pub fn uncover(shape: &mut Shape, bug: InjectedBug) {
         InjectedBug::StaleRead => {
             // Only the leader is cut off, so there is an old and a new leader, and no other fault delays the election.
             *rates = Rates { split: often(3), ..Rates::default() };
+            shape.times.busy_percent = ServerTimes::default().busy_percent;
             (work.registers, work.mix) = (2, [3.0, 1.0, 6.0, 1.0, 0.0, 0.0, 0.0, 0.0]);
             work.think /= 4;
+        }
+        InjectedBug::ReadIndexAskedEarlier
+        | InjectedBug::ReadIndexNotAwaited
+        | InjectedBug::ReadOfTwoViews
+        | InjectedBug::ReplicaReadSkipsBuffer => {
+            shape.have_follower_reads();
+            shape.rates = Rates::default();
+        }
+        InjectedBug::ReadIndexUnconfirmed => {
+            shape.have_follower_reads();
+            shape.rates = Rates { split: often(3), ..Rates::default() };
         }
         InjectedBug::VoteNotWritten | InjectedBug::LogNotFlushed => {
             rates.power_cut = often(6);

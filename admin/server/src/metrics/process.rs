@@ -54,6 +54,8 @@ pub fn write_work(page: &mut Page, meta: &MetaClient, reactors: &[ReactorReport]
     page.meters("bixi_volume_request", "requests to volumes", &volumes);
     page.meters("bixi_file_request", "NFS requests", &[(none(), &meters.files)]);
     page.meters("bixi_raft_proposal", "proposals to this process's replicas", &[(none(), &meters.proposals)]);
+    let replica_reads = "queries that this process's replicas took over from a busy leader";
+    page.meters("bixi_replica_read", replica_reads, &[(none(), &meters.replica_reads)]);
     page.one(
         "bixi_metadata_commands_in_flight",
         "Commands that wait for the leader.",

@@ -1,7 +1,7 @@
 //! The cluster's key service: wraps and unwraps the data keys of objects for gateways.
 //!
-//! Invariants: a version of a KMS key is derived from the root key and a stored seed, or wrapped by it, and never leaves the leader. Every
-//! use is a linearizable read, so a disabled key stops working at once on all gateways.
+//! Invariants: a version of a KMS key is derived from the root key and a stored seed, or wrapped by it, and never leaves a metaserver.
+//! Every use is a linearizable read, so a disabled key stops working at once on all gateways.
 
 use std::rc::Rc;
 
@@ -22,7 +22,7 @@ use crate::apply::txn::{Row, Txn};
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::server::keyring::{self, Keyring, VERSION_ID_LEN};
-use crate::store::StoreFault;
+use crate::store::{FrozenState, StoreFault};
 
 pub(super) struct Kms {
     context: Rc<Context>,
@@ -39,7 +39,7 @@ impl Kms {
         if body.action() == KmsAction::Create {
             let named = Some(self.context.cluster()?.root_key).filter(|name| !name.is_empty());
             let wanted = named.or(first_keys(&self.state(), 1)?.pop().map(|key| key.root));
-            body.root = self.root_key(wanted.as_deref())?.name().to_vec();
+            body.root = self.keys().root_key(wanted.as_deref())?.name().to_vec();
         }
         Ok(())
     }
@@ -52,7 +52,7 @@ impl Kms {
     /// Wraps a data key with the newest version of a key.
     pub(super) async fn wrap(&self, ask: &AskDataKey) -> Result<DataKeyView, MetaServerError> {
         self.note_use(ask).await?;
-        self.with_key(ask, |root, row, suite| {
+        self.keys().with_key(ask, |root, row, suite| {
             let version = keyring::version_ids(row).next_back().ok_or(KmsStatus::NotFound)?;
             let by = keyring::version(&root, row, &version)?;
             let key = DataKey { suite, secret: Secret::new(ask.key.clone()) };
@@ -61,6 +61,41 @@ impl Kms {
         })
     }
 
+    /// The keys in the leader's state.
+    pub(super) fn keys(&self) -> KmsKeys<'_> {
+        KmsKeys { state: self.context.replica.store(), keyring: &self.keyring, node: &self.context.name }
+    }
+
+    /// Records a bucket's first use of a key before anything is wrapped, so that a deletion of the key sees it.
+    async fn note_use(&self, AskDataKey { name, bucket, .. }: &AskDataKey) -> Result<(), MetaServerError> {
+        let is_used = || self.state().get_bytes(&keys::kms_use(name, BucketId(*bucket))).map(|row| row.is_some());
+        let exists = || {
+            self.state()
+                .get::<KmsKeyRow>(&keys::kms_key(name))
+                .map(|row| row.is_some_and(|row| row.retired_clock_ms.is_none()))
+        };
+        while name != DEFAULT_KEY && !is_used()? && exists()? {
+            let action = KmsAction::Use.into();
+            let change = ChangeKmsKey { name: name.clone(), action, bucket: *bucket, ..ChangeKmsKey::default() };
+            self.context.propose_own(Body::ChangeKmsKey(change)).await?;
+        }
+        Ok(())
+    }
+
+    fn state(&self) -> Txn<'_> {
+        Txn::new(self.context.replica.store())
+    }
+}
+
+/// The KMS keys of one state. Any replica can unwrap with them, on any thread.
+pub(super) struct KmsKeys<'a> {
+    pub state: &'a dyn FrozenState,
+    pub keyring: &'a Keyring,
+    /// The node's name, for messages.
+    pub node: &'a str,
+}
+
+impl KmsKeys<'_> {
     /// Unwraps a data key with the version that wrapped it.
     pub(super) fn unwrap(&self, ask: &AskDataKey) -> Result<DataKeyView, MetaServerError> {
         self.with_key(ask, |root, row, suite| {
@@ -84,30 +119,15 @@ impl Kms {
         unwrapped.ok().filter(|view| view.status() == KmsStatus::Done)
     }
 
-    /// Records a bucket's first use of a key before anything is wrapped, so that a deletion of the key sees it.
-    async fn note_use(&self, AskDataKey { name, bucket, .. }: &AskDataKey) -> Result<(), MetaServerError> {
-        let is_used = || self.state().get_bytes(&keys::kms_use(name, BucketId(*bucket))).map(|row| row.is_some());
-        let exists = || {
-            self.state()
-                .get::<KmsKeyRow>(&keys::kms_key(name))
-                .map(|row| row.is_some_and(|row| row.retired_clock_ms.is_none()))
-        };
-        while name != DEFAULT_KEY && !is_used()? && exists()? {
-            let action = KmsAction::Use.into();
-            let change = ChangeKmsKey { name: name.clone(), action, bucket: *bucket, ..ChangeKmsKey::default() };
-            self.context.propose_own(Body::ChangeKmsKey(change)).await?;
-        }
-        Ok(())
-    }
-
     /// Runs `operation` with the row of the key that is asked for, if that is enabled.
     fn with_key(
         &self,
         ask: &AskDataKey,
         operation: impl FnOnce(RootKey, &KmsKeyRow, GcmSuite) -> Result<Vec<u8>, KmsStatus>,
     ) -> Result<DataKeyView, MetaServerError> {
-        let row =
-            self.state().get::<KmsKeyRow>(&keys::kms_key(&ask.name))?.filter(|row| row.retired_clock_ms.is_none());
+        let row = Txn::new(self.state)
+            .get::<KmsKeyRow>(&keys::kms_key(&ask.name))?
+            .filter(|row| row.retired_clock_ms.is_none());
         let result = match (row, GcmSuite::of_number(ask.suite)) {
             (None, _) => Err(KmsStatus::NotFound),
             (Some(row), _) if row.is_disabled => Err(KmsStatus::Disabled),
@@ -132,12 +152,8 @@ impl Kms {
             }
             (Some(root), None) => return Ok(root),
         };
-        let text = format!("{}: {why}; put back the file `root-key`, or start with --root-key FILE", self.context.name);
+        let text = format!("{}: {why}; put back the file `root-key`, or start with --root-key FILE", self.node);
         Err(MetaServerError::new(class::GIVE_UP, code::OTHER, text))
-    }
-
-    fn state(&self) -> Txn<'_> {
-        Txn::new(self.context.replica.store())
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod aliases;
 mod allowances;
+mod any_replica;
 mod as_of;
 mod attempts;
 mod bucket_snapshots;
@@ -79,6 +80,7 @@ pub(super) struct Requests {
 
 impl Requests {
     pub(super) fn new(parts: &Rc<Parts>, keyring: Keyring) -> Requests {
+        any_replica::register(&parts.context, keyring.clone());
         let membership = Rc::new(Membership::new(&parts.context));
         let kms = Rc::new(Kms::new(&parts.context, keyring.clone()));
         let volume_keys = Rc::new(VolumeKeys::new(&parts.context, keyring.clone()));
@@ -97,6 +99,10 @@ impl Requests {
     ///
     /// A future is as large as its largest branch, and is copied when it is boxed. So each frequent kind has its own.
     pub(super) fn handle(&self, call: Call) -> LocalBoxFuture<'_, Option<Reply>> {
+        let Context { peers, replica, .. } = &*self.parts.context;
+        if let Some(reader) = peers.reader_for(replica.raft_id(), &call.body) {
+            return Box::pin(async move { Some(reader.serve(peers.clone(), call).await) });
+        }
         match call.body {
             Request::Propose(command) => Box::pin(async move {
                 let outcome = self.commands.propose(command).await;

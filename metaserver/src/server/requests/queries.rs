@@ -96,11 +96,14 @@ impl Queries {
         if self.needs_barrier(&query)? {
             context.replica.read_barrier().await?;
         }
+        let is_leader_busy = query.is_lookup() && context.shared_replica.is_leader_busy(context.platform.clock().now());
         let txn = Txn::new(context.replica.store());
-        match lookups::refusal(&txn, &query)? {
-            Some(view) => Ok(view),
-            None => self.dispatch(&txn, query).await,
-        }
+        let mut view = match lookups::refusal(&txn, &query)? {
+            Some(view) => view,
+            None => self.dispatch(&txn, query).await?,
+        };
+        view.is_leader_busy = is_leader_busy;
+        Ok(view)
     }
 
     /// The admin ports that the answer to a heartbeat names. The nodes tell them in their health reports. A new leader that has not
@@ -196,7 +199,7 @@ impl Queries {
             Ask::Object(AskObject { unwrap_for_origin: Some(origin), ref key, .. }) => {
                 let key = key.clone();
                 let mut view = self.look_up(ask, generations).await?;
-                view.add_data_key(|object| self.kms.data_key_of(origin, &key, object));
+                view.add_data_key(|object| self.kms.keys().data_key_of(origin, &key, object));
                 view
             }
             Ask::Object(_)
@@ -274,7 +277,7 @@ impl Queries {
             }
             Ask::KmsKeys(_) => ask::KmsKeys::view(self.kms.list().await?),
             Ask::WrapKey(ask) => ask::WrapKey::view(Some(Box::new(Box::pin(self.kms.wrap(&ask)).await?))),
-            Ask::UnwrapKey(ask) => ask::UnwrapKey::view(Some(Box::new(self.kms.unwrap(&ask)?))),
+            Ask::UnwrapKey(ask) => ask::UnwrapKey::view(Some(Box::new(self.kms.keys().unwrap(&ask)?))),
             Ask::Volumes(ask) => ask::Volumes::view(context.read_tables(move |txn| volumes::list(txn, &ask)).await?),
             Ask::Volume(ask) => {
                 ask::Volume::view(volumes::view(txn, Vec::from_iter(txn.get(&keys::volume(&ask.name))?))?)

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use platform::clock::Instant;
+use proto::keys::table;
 use rocksdb::Cache;
 
 /// The cache is shrunk only after it has been idle for this long, so that it stays warm over a short pause in the
@@ -43,8 +44,15 @@ impl BlockCache {
         &self.blocks
     }
 
-    pub(super) fn note_lookup(&self) {
-        self.activity.lookups.fetch_add(1, Ordering::Relaxed);
+    /// Only lookups of objects, blobs and tree rows keep the cache from counting as idle, because workers and gateways poll the
+    /// other tables all the time. The count stops at its threshold, so that busy reactors do not contend for it.
+    pub(super) fn note_lookup(&self, key: &[u8]) {
+        let lookups = &self.activity.lookups;
+        if matches!(key.first(), Some(&(table::OBJECT | table::BLOB | table::TREE_ROW)))
+            && lookups.load(Ordering::Relaxed) < IDLE_LOOKUPS
+        {
+            lookups.fetch_add(1, Ordering::Relaxed);
+        }
     }
 
     /// Whether it is time for [`BlockCache::shrink`]. Call it about once a second.

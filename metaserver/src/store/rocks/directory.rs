@@ -127,10 +127,15 @@ impl StateDirectory {
             let inner = platform.clone();
             let busy = Arc::clone(&self.busy);
             platform.tasks().spawn(async move {
-                // A flush, a compaction or a long read may still use it.
-                while Arc::strong_count(&db) > 1 {
+                // A flush, a compaction or a long read may still use it. Once it is unwrapped, no other reactor can begin a read.
+                let mut shared = db;
+                let db = loop {
+                    match Arc::try_unwrap(shared) {
+                        Ok(db) => break db,
+                        Err(in_use) => shared = in_use,
+                    }
                     inner.clock().sleep(CLOSE_POLL).await;
-                }
+                };
                 // Closing may flush memtables, so it runs in the blocking pool.
                 inner.blocking_pool().run(move || drop(db)).await;
                 drop(busy);
@@ -157,8 +162,9 @@ impl Garbage {
     }
 
     /// Blocks until other threads have finished with the database, then removes the folders.
-    pub(super) fn remove_when_unused(self) {
-        while self.db.as_ref().is_some_and(|db| Arc::strong_count(db) > 1) {
+    pub(super) fn remove_when_unused(mut self) {
+        while let Some(in_use) = self.db.take().and_then(|db| Arc::try_unwrap(db).err()) {
+            self.db = Some(in_use);
             std::thread::sleep(CLOSE_POLL);
         }
         self.remove();
