@@ -18,6 +18,7 @@
 #   make sim-mutants  hunts every injected bug, MUTANT_SEEDS seeds each, tries it in UNAIMED_SEEDS ordinary seeds, writes docs/internals/injected-bugs.md, and pins the seeds that found them
 #   make figures  the promises that name a figure, asserted on this machine, which must do nothing else (25 minutes)
 #   make scale    the leader's planning over 10,000 disks, and four nodes with fabricated full disks; writes docs/internals/scale.md
+#   make ceilings  what one group of the metadata serves with throttled replicas, beside what the simulator predicts (as root)
 #   make counts   commits, rows, bytes and instructions for each operation; fails above their budgets (as root)
 #   make guest    the Linux guest that `make test` boots: QEMU, a kernel and tools from Debian, not installed
 #   make bench    what this machine reaches
@@ -130,7 +131,7 @@ else ifeq ($(filter $(ARCH),$(OWN_ARCH) $(shell uname -m)),)
 $(error This machine cannot build for ARCH=$(ARCH). It builds for $(sort $(OWN_ARCH) arm64))
 endif
 
-.PHONY: help setup rocksdb build quick faultdev posix-suites run test test-long release-check check ruff mypy console console-tools collect programs bench-programs test-programs unit clusters long-test-programs unit-long clusters-long fuzz-smoke sim-smoke sim-run seed e2e e2e-needs e2e-parallel e2e-alone e2e-long budget test-times sim mixed-program sim-mixed sim-mutants previous soak figures counters counts scale bench fuzz venv guest clean-data deb tarball static arm-programs arm-static clients compare compare-files compare-nfs compare-volumes compare-sick compare-space compare-sites compare-backups compare-cold compare-renames compare-idle
+.PHONY: help setup rocksdb build quick faultdev posix-suites run test test-long release-check check ruff mypy console console-tools collect programs bench-programs test-programs unit clusters long-test-programs unit-long clusters-long fuzz-smoke sim-smoke sim-run seed e2e e2e-needs e2e-parallel e2e-alone e2e-long budget test-times sim mixed-program sim-mixed sim-mutants previous soak figures counters counts scale bench fuzz venv guest clean-data deb tarball static arm-programs arm-static clients compare compare-files compare-nfs compare-volumes compare-sick compare-space compare-sites compare-backups compare-cold compare-renames compare-idle ceilings
 
 help:
 	@sed -n 's/^#   //p' Makefile
@@ -526,6 +527,9 @@ compare-sick: setup build faultdev venv
 compare-space: setup build faultdev venv
 	@PATH="$$PATH:$(CLIENTS)/conda/bin" PYTHONPATH=tests:tests/faults:benches BIXI_TEST_PROGRAM="$(BIN)" \
 	  "$(VENV)/bin/python" -P benches/compare_space.py $(or $(ARGS),--dir /dev/shm --write)
+
+ceilings: setup programs venv
+	@"$(VENV)/bin/python" benches/ceilings.py --program "$(BIN)" --simulator "$(BIN_SIM)" $(ARGS)
 
 compare-idle: setup build venv
 	@"$(VENV)/bin/python" benches/idle.py --program "$(BIN)" $(or $(ARGS),--write)

@@ -45,6 +45,7 @@ pub mod text_file;
 pub mod thread_priority;
 pub mod tls;
 pub mod traffic;
+pub mod work;
 pub mod worker;
 mod world;
 
@@ -219,6 +220,24 @@ impl Platform {
         match &self.inner.machine {
             Machine::Real { .. } => InjectedBugs::default(),
             Machine::Simulated(process) => process.world.injected,
+        }
+    }
+
+    pub fn is_simulated(&self) -> bool {
+        matches!(self.inner.machine, Machine::Simulated(_))
+    }
+
+    /// In a simulation with prices, keeps the reactor of the running task busy for `count` units of `work`.
+    pub fn charge(&self, work: work::Work, count: usize) {
+        if let Machine::Simulated(process) = &self.inner.machine {
+            process.world.charge(work, count as f64);
+        }
+    }
+
+    /// In a simulation with prices, gives this reactor only a share of its core, as a control group would.
+    pub fn hold_to_share(&self, share: f64) {
+        if let (Machine::Simulated(process), Some(core)) = (&self.inner.machine, self.tasks().core()) {
+            process.world.cores.set_share(core, share);
         }
     }
 

@@ -59,6 +59,11 @@ impl Mailbox {
         self.lock().busy_time()
     }
 
+    /// For a simulated reactor.
+    pub(crate) fn add_busy_time(&self, time: Duration) {
+        self.lock().busy += time;
+    }
+
     pub(crate) fn close(&self) {
         let mut queue = self.lock();
         queue.is_closed = true;
@@ -81,6 +86,10 @@ impl MessageQueue {
 impl Receiver {
     pub(crate) fn new(mailbox: Arc<Mailbox>) -> Receiver {
         Receiver(mailbox)
+    }
+
+    pub(crate) fn mailbox(&self) -> Arc<Mailbox> {
+        self.0.clone()
     }
 
     /// Lets this thread's runtime look for messages.

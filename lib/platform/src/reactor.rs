@@ -27,6 +27,11 @@ use crate::{Machine, Platform, RunOptions};
 /// With at least this many reactors, the first one is left to the metadata, which keeps it busy enough.
 const MANY_REACTORS: usize = 4;
 
+/// Whether so many reactors leave the first one to the metadata.
+pub fn leave_first_to_metadata(count: usize) -> bool {
+    count >= MANY_REACTORS
+}
+
 /// The reactors, out of `count`, over which stores, volumes and the connections of other nodes are spread. With few
 /// cores they stay together on the first, because waking a thread for each disk request costs more than it gains.
 pub fn storing(count: usize) -> Range<usize> {
@@ -72,7 +77,7 @@ impl Reactor {
         self.0.len()
     }
 
-    /// For how long its thread has not been waiting for work. A simulated reactor is never busy.
+    /// For how long its thread has not been waiting for work. A simulated reactor is busy only if work has prices.
     pub fn busy_time(&self) -> std::time::Duration {
         self.0.busy_time()
     }
@@ -168,13 +173,15 @@ impl Platform {
 
 /// Carries out messages until the mailbox is closed.
 async fn receive(platform: Platform, receiver: Receiver, _values: Rc<SharedValues>) {
-    if matches!(platform.inner.machine, Machine::Real { .. }) {
-        receiver.attach_to_thread();
+    match (&platform.inner.machine, platform.tasks().core()) {
+        (Machine::Real { .. }, _) => receiver.attach_to_thread(),
+        (Machine::Simulated(process), Some(core)) => process.world.cores.report_to(core, receiver.mailbox()),
+        (Machine::Simulated(_), None) => {}
     }
     let mut batch = Vec::new();
     while receiver.take(&mut batch).await {
         if let Machine::Simulated(process) = &platform.inner.machine {
-            crate::world::stalls::delay(process, platform.tasks().stalled_until()).await;
+            crate::world::stalls::delay(process, platform.tasks().stalled_until(), batch.len()).await;
         }
         for message in batch.drain(..) {
             message(&platform);

@@ -11,9 +11,10 @@ use std::task::{Context, Poll};
 pub use crate::join::Cancelled;
 use crate::join::{BoxedTask, Join, joined};
 use crate::mailbox;
-use crate::world::Process;
+use crate::world::cores::CoreId;
 use crate::world::executor::TaskKey;
 use crate::world::stalls::{StalledUntil, stallable};
+use crate::world::{DRIVER, Process};
 
 /// Builds a large future in its box. `Box::pin` builds it on the stack first, and then copies all of it.
 #[inline(always)]
@@ -34,7 +35,7 @@ pub struct Tasks {
 #[derive(Clone)]
 enum Kind {
     Real,
-    Simulated(Rc<Process>, Option<StalledUntil>),
+    Simulated { process: Rc<Process>, stall: Option<StalledUntil>, core: Option<CoreId> },
 }
 
 /// A running task; as a future, its result.
@@ -58,13 +59,22 @@ impl Tasks {
     }
 
     pub(crate) fn simulated(process: Rc<Process>, stall: Option<StalledUntil>) -> Tasks {
-        Tasks { kind: Kind::Simulated(process, stall) }
+        let world = &process.world;
+        let core = (world.options.prices.is_some() && process.host != DRIVER).then(|| world.cores.add());
+        Tasks { kind: Kind::Simulated { process, stall, core } }
+    }
+
+    pub(crate) fn core(&self) -> Option<CoreId> {
+        match &self.kind {
+            Kind::Real => None,
+            Kind::Simulated { core, .. } => *core,
+        }
     }
 
     pub(crate) fn stalled_until(&self) -> Option<&StalledUntil> {
         match &self.kind {
             Kind::Real => None,
-            Kind::Simulated(_, stall) => stall.as_ref(),
+            Kind::Simulated { stall, .. } => stall.as_ref(),
         }
     }
 
@@ -81,12 +91,12 @@ impl Tasks {
     fn start(&self, task: BoxedTask) -> Started {
         match &self.kind {
             Kind::Real => Started::Real(tokio::task::spawn_local(AbortOnPanic { future: task }).abort_handle()),
-            Kind::Simulated(process, stall) => {
+            Kind::Simulated { process, stall, core } => {
                 let task = match stall {
                     Some(until) => stallable(task, process.clone(), until.clone()),
                     None => task,
                 };
-                let key = process.is_alive().then(|| process.world.executor.spawn(process.clone(), task));
+                let key = process.is_alive().then(|| process.world.executor.spawn(process.clone(), *core, task));
                 Started::Simulated { process: process.clone(), key }
             }
         }

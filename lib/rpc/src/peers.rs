@@ -4,6 +4,7 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,9 +13,11 @@ use platform::Platform;
 use platform::clock::Elapsed;
 use platform::injected::InjectedBug;
 use platform::reactor::remote::Remote;
+use platform::reactor::{Reactor, ReactorEnded};
 use platform::shared::Shared;
 use platform::spans::CallSpan;
 use platform::tls::MutualTls;
+use proto::operations::Command;
 use proto::roles::Roles;
 use proto::service::{Answer, Request, RequestMessage};
 use proto::traffic_class::TrafficClass;
@@ -53,6 +56,9 @@ type Routes = Shared<BTreeMap<String, Remote<Handler>>>;
 pub trait ReplicaReader {
     /// `peers` are those of the reactor on which the reader was made.
     fn serve(self: Rc<Self>, peers: Peers, call: Call) -> LocalBoxFuture<'static, Reply>;
+
+    /// Brings the rows that a command will need into the cache.
+    fn read_ahead<'a>(self: Rc<Self>, platform: &'a Platform, command: &'a Command) -> LocalBoxFuture<'a, ()>;
 }
 
 /// A call as its caller states it.
@@ -77,6 +83,8 @@ struct PeersState {
     incarnation: Incarnation,
     follower_terms: OnceCell<FollowerTerms>,
     readers: ReplicaReaders<dyn ReplicaReader>,
+    /// See [`Peers::use_helpers`].
+    helpers: OnceCell<Arc<[Remote<Peers>]>>,
     local: RefCell<BTreeMap<String, Handler>>,
     /// Present once the process has several reactors.
     routes: OnceCell<Routes>,
@@ -99,6 +107,7 @@ pub struct SharedPeers {
     incarnation: Incarnation,
     follower_terms: FollowerTerms,
     readers: Registry<Rc<dyn ReplicaReader>>,
+    helpers: OnceCell<Arc<[Remote<Peers>]>>,
     routes: Routes,
 }
 
@@ -109,6 +118,9 @@ impl SharedPeers {
         peers.0.routes.get_or_init(|| self.routes);
         peers.0.follower_terms.get_or_init(|| self.follower_terms);
         peers.0.readers.join(self.readers);
+        if let Some(helpers) = self.helpers.into_inner() {
+            peers.0.helpers.get_or_init(|| helpers);
+        }
         peers
     }
 }
@@ -141,6 +153,7 @@ impl Peers {
             incarnation,
             follower_terms: OnceCell::new(),
             readers: ReplicaReaders::new(),
+            helpers: OnceCell::new(),
             local: RefCell::new(BTreeMap::new()),
             routes: OnceCell::new(),
             redirect: RefCell::new(None),
@@ -201,12 +214,53 @@ impl Peers {
         body.is_for_any_reactor().then(|| self.0.readers.get(replica))?
     }
 
-    /// A handler that serves the reads of this process's replicas on this reactor, and leaves all other calls to `rest`.
+    /// A handler for another reactor than the replicas'. It serves their reads itself, reads ahead for their commands, and leaves all
+    /// other work to `rest`.
     pub fn serving_readers(self, rest: Handler) -> Handler {
         Rc::new(move |call| match self.reader_for(call.store.0, &call.body) {
             Some(reader) => reader.serve(self.clone(), call),
+            None if matches!(call.body, Request::Propose(_)) => {
+                let peers = self.clone();
+                let rest = Rc::clone(&rest);
+                Box::pin(async move {
+                    peers.before_passing_on(call.store, &call.body).await;
+                    rest(call).await
+                })
+            }
             None => rest(call),
         })
+    }
+
+    /// Lets the reactor of the metadata's replicas leave to `others` what need not be done on it: its calls to other replicas, and
+    /// reading ahead. It holds for the reactors that are shared with from now on. Fails if the process is stopping.
+    pub async fn use_helpers(&self, others: &[Reactor]) -> Result<(), ReactorEnded> {
+        let start = others.iter().map(|reactor| {
+            let shared = self.share();
+            self.0.platform.run_on(reactor, |platform| std::future::ready(Remote::new(platform, shared.on(platform))))
+        });
+        let helpers = futures_util::future::try_join_all(start).await?;
+        self.0.helpers.get_or_init(|| helpers.into());
+        Ok(())
+    }
+
+    /// The same `number` gives the same helper, so that calls through it keep their order. `None` without helpers.
+    pub fn helper(&self, number: usize) -> Option<&Remote<Peers>> {
+        let helpers = self.0.helpers.get()?;
+        helpers.get(number.checked_rem(helpers.len())?)
+    }
+
+    /// Reads the rows of a command on this reactor, so that a replica finds them cached.
+    pub async fn read_ahead(&self, replica: StoreId, command: &Command) {
+        if let Some(reader) = self.0.readers.get(replica.0) {
+            reader.read_ahead(&self.0.platform, command).await;
+        }
+    }
+
+    /// With helpers, a replica leaves reading ahead to the reactor that passes it a command.
+    async fn before_passing_on(&self, replica: StoreId, body: &Request) {
+        if let (Request::Propose(command), Some(_)) = (body, self.helper(0)) {
+            self.read_ahead(replica, command).await;
+        }
     }
 
     /// The handler that is registered here for `address`.
@@ -240,6 +294,7 @@ impl Peers {
             incarnation: self.0.incarnation.clone(),
             follower_terms: self.follower_terms().clone(),
             readers: self.0.readers.registry().clone(),
+            helpers: self.0.helpers.clone(),
             routes: routes.clone(),
         }
     }
@@ -375,6 +430,7 @@ impl Peers {
             });
         }
         if let Some(handler) = self.0.routes.get().and_then(|routes| routes.lock().get(address).cloned()) {
+            self.before_passing_on(addressee(address, store), &call.body).await;
             let call = for_handler(call);
             let reply = Box::pin(handler.call(&self.0.platform, |handler| handler(call))).await;
             return reply

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use platform::injected::InjectedBug;
+use platform::work::Work;
 use proto::keys;
-use proto::operations::Command;
+use proto::operations::{Body, Command};
 use proto::outcome::Outcome;
 use raft::StateRole;
 use raft::eraftpb::EntryType;
@@ -139,6 +140,9 @@ impl Replica {
             self.0.bad_marks.borrow_mut().note(body);
         }
         let outcome = at_entry(entry.index, || apply(txn, command))?;
+        self.0
+            .platform
+            .charge(if matches!(command.body, Some(Body::ChangeTree(_))) { Work::TreeChange } else { Work::Apply }, 1);
         if let Some(observer) = &*self.0.observer.borrow() {
             observer(entry.index, command, &outcome);
         }

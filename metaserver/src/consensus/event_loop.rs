@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use platform::work::Work;
 use raft::eraftpb::EntryType;
 use raft::prelude::{Entry, Message, MessageType};
 use raft::{SnapshotStatus, StateRole};
@@ -113,6 +114,7 @@ impl Replica {
     }
 
     pub(super) fn step(&self, core: &mut Core, mut message: Message) {
+        self.0.platform.charge(Work::RaftMessage, 1);
         let led = core.leads();
         if self.admits_message(core, &mut message) {
             let now = self.0.platform.clock().now();

@@ -26,7 +26,7 @@ mod membership;
 mod old_entries;
 mod persist;
 mod published;
-mod read_ahead;
+pub(crate) mod read_ahead;
 pub(crate) mod read_index;
 mod recovery;
 mod recovery_state;

@@ -13,6 +13,7 @@ use platform::worker::{Next, Problem, StepResult, Worker};
 use proto::disk::vote_state::{Phase, VoteState};
 use proto::service::Request;
 use raft::prelude::{Message, MessageType};
+use rpc::peers::Peers;
 use types::ids::StoreId;
 
 use super::log::spares::is_room_short;
@@ -177,13 +178,18 @@ impl Replica {
         }
         let Some(address) = core.members.get(&to).filter(|_| !messages.is_empty()).cloned() else { return };
         let this = self.clone();
-        let ask = Request::Raft(Bytes::from(transport::join(&messages)));
+        // Each member has a helper of its own, as far as there are enough.
+        let helper = self.0.peers.helper(core.members.range(..to).count());
+        let helper = helper.filter(|_| !self.0.peers.is_local(&address)).cloned();
+        let call = move |peers: Peers| call_replica(peers, address, to, messages);
         self.0.platform.tasks().spawn(async move {
-            let request = this.0.peers.new_request();
-            let payload = Bytes::from_static(TAKES_ANSWERS);
-            match this.0.peers.call(&address, StoreId(to), request, ask, payload, SEND_TIMEOUT).await {
-                Ok(reply) => _ = this.enqueue(&reply.payload, None),
-                Err(_) => {
+            let answers = match helper {
+                Some(helper) => helper.call(&this.0.platform, call).await.unwrap_or(None),
+                None => call(this.0.peers.clone()).await,
+            };
+            match answers {
+                Some(answers) => _ = this.enqueue(answers, None),
+                None => {
                     this.0.core.borrow_mut().inbox.push_back(Input::Unreachable(to));
                     this.0.work.notify_one();
                 }
@@ -278,6 +284,15 @@ impl Replica {
             tracing::warn!(%error, "flush at the stop failed; the log will be replayed");
         }
     }
+}
+
+/// Sends messages to a replica, and returns its responses. `None` if it is unreachable.
+async fn call_replica(peers: Peers, address: String, to: u64, messages: Vec<Message>) -> Option<Vec<Message>> {
+    let ask = Request::Raft(Bytes::from(transport::join(&messages)));
+    drop(messages);
+    let payload = Bytes::from_static(TAKES_ANSWERS);
+    let reply = peers.call(&address, StoreId(to), peers.new_request(), ask, payload, SEND_TIMEOUT).await.ok()?;
+    Some(transport::split(&reply.payload).unwrap_or_default())
 }
 
 /// Flushes the state when enough entries are applied, and trims the log up to there.

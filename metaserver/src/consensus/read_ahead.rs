@@ -1,14 +1,17 @@
 //! Reads the rows of the object that a command replaces before the command is applied. Apply runs on the reactor, where one read
 //! from the disk would delay all other commands.
 //!
+//! In a process with helpers this happens on their reactors: for the leader on the one that passes the command on.
+//!
 //! Invariant: this only warms the cache. What it reads is thrown away, and its errors are left for apply to find.
 
+use bytes::Bytes;
 use platform::injected::InjectedBug;
 use proto::keys;
 use proto::operations::{Body, Command};
 use proto::rows::ObjectRow;
 use raft::eraftpb::EntryType;
-use types::ids::{BlobId, BucketId, Partition};
+use types::ids::{BlobId, BucketId, Partition, StoreId};
 
 use super::replica::Replica;
 use super::storage::SharedEntry;
@@ -19,7 +22,7 @@ use crate::store::{FrozenState, StoreFault};
 const BLOBS_MAX: usize = 64;
 const ENTRIES_MAX: usize = 256;
 
-struct ReplacedObject {
+pub(crate) struct ReplacedObject {
     partition: Partition,
     row_key: Vec<u8>,
 }
@@ -27,15 +30,35 @@ struct ReplacedObject {
 impl Replica {
     /// For the leader, before it proposes the command.
     pub(crate) async fn read_ahead(&self, command: &Command) {
-        if let Some(object) = self.uncached_object(command) {
+        if self.0.peers.helper(0).is_none()
+            && let Some(object) = self.uncached_object(command)
+        {
             Box::pin(self.clone().warm_cache(object)).await;
         }
     }
 
     /// For a follower, while it writes these entries to its log.
     pub(super) fn start_reading_ahead(&self, entries: &[SharedEntry]) {
-        for entry in entries.iter().take(ENTRIES_MAX).filter(|entry| entry.entry_type() == EntryType::EntryNormal) {
-            if let Ok(command) = &proto::decode_shared::<Command>(&entry.command())
+        let normal = entries.iter().take(ENTRIES_MAX).filter(|entry| entry.entry_type() == EntryType::EntryNormal);
+        let commands = normal.map(SharedEntry::command);
+        if let Some(first) = entries.first()
+            && let Some(helper) = self.0.peers.helper(first.index as usize)
+        {
+            let commands: Vec<Bytes> = commands.collect();
+            let raft_id = self.0.config.raft_id;
+            return helper.send(move |peers| {
+                for command in commands.iter().filter_map(|command| proto::decode_shared::<Command>(command).ok()) {
+                    let peers = peers.clone();
+                    peers
+                        .platform()
+                        .clone()
+                        .tasks()
+                        .spawn(async move { peers.read_ahead(StoreId(raft_id), &command).await });
+                }
+            });
+        }
+        for command in commands {
+            if let Ok(command) = &proto::decode_shared::<Command>(&command)
                 && let Some(object) = self.uncached_object(command)
             {
                 self.0.platform.tasks().spawn(self.clone().warm_cache(object));
@@ -58,7 +81,7 @@ impl Replica {
 }
 
 impl ReplacedObject {
-    fn of(command: &Command) -> Option<ReplacedObject> {
+    pub(crate) fn of(command: &Command) -> Option<ReplacedObject> {
         let partition = Partition(command.partition as u16);
         let row_key = |bucket, key| keys::object(partition, BucketId(bucket), key);
         let row_key = match command.body.as_ref()? {
@@ -71,7 +94,7 @@ impl ReplacedObject {
         Some(ReplacedObject { partition, row_key })
     }
 
-    fn read(&self, state: &dyn FrozenState) -> Result<(), StoreFault> {
+    pub(crate) fn read(&self, state: &dyn FrozenState) -> Result<(), StoreFault> {
         let Some(row) = Txn::new(state).get::<ObjectRow>(&self.row_key)? else { return Ok(()) };
         let mut blobs = row.body.blobs.iter().take(BLOBS_MAX);
         blobs.try_for_each(|part| state.get(&keys::blob(self.partition, BlobId(part.blob))).map(drop))

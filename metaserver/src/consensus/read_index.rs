@@ -107,6 +107,11 @@ impl SharedReplica {
         self.load.is_busy(now, 0)
     }
 
+    /// The state as it is, however old. `None` if the replica has stopped.
+    pub(crate) fn state(&self) -> Option<SharedState> {
+        self.published.look(|status| status.state.clone())
+    }
+
     /// The replica's term, if it follows a leader.
     pub(crate) fn follower_term(&self) -> Result<FollowerTerm, Failure> {
         self.published.look(|status| match status.progress.role {

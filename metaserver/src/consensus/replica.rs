@@ -12,6 +12,7 @@ use platform::Platform;
 use platform::clock::Instant;
 use platform::disk::Disk;
 use platform::injected::{InjectedBug, InjectedBugs};
+use platform::work::Work;
 use proto::disk::log_record::DATA_MAX;
 use proto::disk::vote_state::VoteState;
 use proto::operations::Command;
@@ -318,6 +319,7 @@ impl Replica {
     #[boxed(?Send)]
     pub async fn propose(&self, command: &Command) -> Result<Box<Outcome>, ReplicaError> {
         self.check()?;
+        self.0.platform.charge(Work::Proposal, 1);
         let data = proto::encode(command);
         if data.len() > COMMAND_BYTES_MAX {
             return Err(ReplicaError::TooLarge { len_bytes: data.len() });
@@ -378,7 +380,7 @@ impl Replica {
         self.check_running()?;
         let (sender, receiver) = oneshot::channel();
         let malformed = || Failure::new(class::GIVE_UP, code::BAD_REQUEST, "not a raft message");
-        for offer in self.enqueue(bytes, takes_answers.then_some(sender)).ok_or_else(malformed)? {
+        for offer in self.enqueue(transport::split(bytes).ok_or_else(malformed)?, takes_answers.then_some(sender)) {
             Box::pin(self.take_offer(offer)).await?;
         }
         // The sender is dropped if there is no response. Responses after the timeout travel as a separate call.
@@ -390,13 +392,12 @@ impl Replica {
     /// Queues messages for the next turn, except snapshots, which are returned.
     pub(super) fn enqueue(
         &self,
-        bytes: &Bytes,
+        mut messages: Vec<Message>,
         answers: Option<oneshot::Sender<Vec<Message>>>,
-    ) -> Option<Vec<Message>> {
+    ) -> Vec<Message> {
         if self.stopped().is_some() {
-            return None;
+            return Vec::new();
         }
-        let mut messages = transport::split(bytes)?;
         // A replica that lost its directory joins under a new id at the same address; what was
         // meant for the old one must not be taken for its own.
         messages.retain(|message| message.to == self.0.config.raft_id);
@@ -409,7 +410,7 @@ impl Replica {
         let back = asking.zip(answers).map(|(message, messages)| PendingReply { to: message.from, messages });
         self.0.core.borrow_mut().inbox.push_back(Input::Messages(messages, back));
         self.0.work.notify_one();
-        Some(snapshots)
+        snapshots
     }
 
     pub fn store(&self) -> &StateStore {

@@ -87,6 +87,9 @@ impl Storage {
         others: &[Reactor],
     ) -> Result<Storage, NodeError> {
         let LocalNode { data_dirs, naming, peers, .. } = node;
+        if platform::reactor::leave_first_to_metadata(1 + others.len()) {
+            peers.use_helpers(others).await?;
+        }
         let stores = Stores::new(platform, others, config.stores);
         let service = stores.service().clone();
         let contacts = node.file.as_ref().map(NodeFile::contacts).unwrap_or_default();

@@ -13,6 +13,7 @@
 
 mod adapted_shape;
 pub mod busy;
+pub mod capacity;
 pub mod checkers;
 pub mod clock;
 pub mod cluster;

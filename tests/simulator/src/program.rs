@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use clap::Parser;
 use platform::injected::InjectedBug;
 
+use crate::capacity::{Capacity, Experiment, Load};
 use crate::checkers::Report;
 use crate::mutants::{self, HuntResult, PinnedSeeds, Search};
 use crate::previous::REVISION;
@@ -104,6 +105,11 @@ struct Args {
     /// plain tree; `versions`, flat buckets against plain lists of versions.
     #[arg(long, value_parser = ["index", "tree", "versions"])]
     model: Option<String>,
+    /// Measure instead how many of these requests a second a cluster serves, if its work takes as long as it does on real cores.
+    #[arg(long)]
+    capacity: Option<Load>,
+    #[command(flatten)]
+    experiment: Experiment,
     /// Search for every injectable bug (or those of --injected) in at most this many seeds each.
     #[arg(long)]
     mutants: Option<u64>,
@@ -231,6 +237,9 @@ pub fn main() -> ! {
     if let Some(seeds_max) = args.mutants {
         std::process::exit(hunt(&args, seeds_max));
     }
+    if let Some(load) = args.capacity {
+        std::process::exit(capacity(args.experiment, load));
+    }
     if let Some(name) = &args.model {
         std::process::exit(model(name, &args));
     }
@@ -238,6 +247,22 @@ pub fn main() -> ! {
         std::process::exit(replay(seed, &args));
     }
     std::process::exit(many(&args));
+}
+
+fn capacity(experiment: Experiment, load: Load) -> i32 {
+    match experiment.run(load) {
+        Ok(Capacity { requests_per_s, leader_busy }) => {
+            println!(
+                "{requests_per_s:.0} requests a second; the leader's reactor is {:.0} % busy",
+                leader_busy * 100.0
+            );
+            0
+        }
+        Err(error) => {
+            eprintln!("the experiment has failed: {error}");
+            1
+        }
+    }
 }
 
 /// Searches for injected bugs.

@@ -168,6 +168,8 @@ pub struct Shape {
     /// Pages of snapshots, and the log that is kept for an absent replica.
     pub catch_up: CatchUpConfig,
     pub reactors: usize,
+    /// Every metaserver's process has a worker on a second reactor, which also helps its replica.
+    pub works_beside_replicas: bool,
     pub times: ServerTimes,
     /// Length of the safety phase.
     pub safety: Duration,
@@ -335,6 +337,7 @@ impl Shape {
             keep_entries: *meta.pick(&[2, 20, 1000]),
             catch_up: catch_up(&Draw::new(seed ^ 0x7061_6765)),
             reactors: *Draw::new(seed ^ 0x7265_6163).pick(&[1, 1, 2, 3]),
+            works_beside_replicas: false,
             times: times(seed, &draw),
             safety: draw.millis(32_000, 44_000),
             work: work(&draw),
@@ -492,6 +495,7 @@ impl Shape {
     pub fn have_follower_reads(&mut self) {
         let draw = Draw::new(self.seed ^ 0x666f_6c6c);
         self.times.busy_percent = 0;
+        self.works_beside_replicas = true;
         self.have_reactors();
         self.rates = Rates {
             crash_meta: rate(&draw, 0.7, 4, 15),

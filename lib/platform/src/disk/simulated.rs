@@ -223,6 +223,8 @@ impl SimDisk {
     /// Draws how long `work` on `len` bytes takes from now, including the wait in the disk's queue.
     fn latency(&self, work: Work, len: usize, start: Option<Position>) -> u64 {
         let world = &self.process.world;
+        world.charge(crate::work::Work::DiskCall, 1.0);
+        world.charge(crate::work::Work::DiskKib, len as f64 / 1024.0);
         let healthy = match self.device.arm.borrow_mut().as_mut() {
             Some(arm) => {
                 let service_ns = self.slowed(arm.transfer(start, len as u64, &world.disk_random));

@@ -156,6 +156,9 @@ impl SimStream {
             unit.bytes.advance(count);
             pipe.unread -= count;
             world.charge_bytes(self.process.host, count);
+            if !got {
+                world.charge(crate::work::Work::Receive, 1.0);
+            }
             got |= count > 0;
             if unit.bytes.is_empty() {
                 pipe.units.pop_front();
@@ -212,6 +215,7 @@ impl SimStream {
         }
         if len > 0 {
             world.charge_bytes(self.process.host, len);
+            world.charge(crate::work::Work::Send, 1.0);
             connection.send(world, self.side, bytes);
         }
         Poll::Ready(Ok(len))

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 
+use super::cores::CoreId;
 use super::{Process, World};
 use crate::join::BoxedTask;
 
@@ -44,6 +45,8 @@ struct Task {
     wake: Arc<TaskWake>,
     waker: Waker,
     process: Rc<Process>,
+    /// Only in a simulation with prices.
+    core: Option<CoreId>,
 }
 
 /// Tasks woken since the executor last looked. A mutex because wakers must be `Send`; it is never contended.
@@ -84,7 +87,7 @@ pub(crate) enum PollOutcome {
 
 impl Executor {
     /// Adds a task, ready to run.
-    pub(crate) fn spawn(&self, process: Rc<Process>, future: BoxedTask) -> TaskKey {
+    pub(crate) fn spawn(&self, process: Rc<Process>, core: Option<CoreId>, future: BoxedTask) -> TaskKey {
         let mut table = self.table.borrow_mut();
         let index = table.free.pop().unwrap_or_else(|| {
             table.tasks.push(Slot::default());
@@ -94,7 +97,7 @@ impl Executor {
         let key = TaskKey { index, generation: slot.generation };
         let wake = Arc::new(TaskWake { key, queued: AtomicBool::new(true), list: self.woken.clone() });
         let waker = Waker::from(wake.clone());
-        slot.task = Some(Task { future: Some(future), wake, waker, process });
+        slot.task = Some(Task { future: Some(future), wake, waker, process, core });
         table.ready.push(key);
         key
     }
@@ -126,11 +129,20 @@ impl Executor {
         let mut table = self.table.borrow_mut();
         let table = &mut *table;
         table.ready.append(&mut self.woken.keys.lock().unwrap_or_else(PoisonError::into_inner));
-        while !table.ready.is_empty() {
-            let choice = world.schedule.below(table.ready.len() as u64) as usize;
-            let key = table.ready.swap_remove(choice);
+        loop {
+            // The last task that a core was given may have turned out not to run.
+            world.cores.end_poll(world.now(), &mut world.timers.borrow_mut());
+            let is_cores_turn = table.ready.is_empty();
+            let key = match is_cores_turn {
+                true => world.cores.begin_poll(world.now())?,
+                false => table.ready.swap_remove(world.schedule.below(table.ready.len() as u64) as usize),
+            };
             let slot = &mut table.tasks[key.index as usize];
             let Some(task) = slot.task.as_mut().filter(|_| slot.generation == key.generation) else { continue };
+            if let Some(core) = task.core.filter(|_| !is_cores_turn) {
+                world.cores.enqueue(core, key, world.now(), &mut world.timers.borrow_mut());
+                continue;
+            }
             if world.park_if_paused(&task.process, key) {
                 continue;
             }
@@ -146,7 +158,6 @@ impl Executor {
                 return Some((key, future, task.waker.clone(), task.process.clone()));
             }
         }
-        None
     }
 
     fn put_back(&self, key: TaskKey, future: BoxedTask) {

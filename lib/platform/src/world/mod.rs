@@ -5,6 +5,7 @@
 
 pub(crate) mod arrivals;
 pub(crate) mod bottleneck;
+pub(crate) mod cores;
 pub(crate) mod coverage;
 pub(crate) mod device;
 pub(crate) mod executor;
@@ -26,6 +27,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
+use self::cores::Cores;
 use self::coverage::Coverage;
 use self::device::Device;
 use self::executor::{Executor, TaskKey};
@@ -38,6 +40,7 @@ use self::trace::{Trace, digest};
 use crate::injected::InjectedBugs;
 use crate::random::{Generator, mix};
 use crate::traffic::Traffic;
+use crate::work::Work;
 
 /// The host of the driver: never crashes, sees no faults.
 pub(crate) const DRIVER: HostId = 0;
@@ -50,6 +53,7 @@ pub(crate) struct World {
     pub(crate) options: SimOptions,
     pub(crate) faults_on: Cell<bool>,
     pub(crate) executor: Executor,
+    pub(crate) cores: Cores,
     pub(crate) timers: RefCell<Timers>,
     pub(crate) network: Network,
     pub(crate) trace: Trace,
@@ -96,6 +100,7 @@ impl World {
             now: Cell::new(1_000_000_000),
             faults_on: Cell::new(true),
             executor: Executor::default(),
+            cores: Cores::default(),
             timers: RefCell::default(),
             network: Network::default(),
             trace: Trace::new(options.trace_events),
@@ -122,10 +127,21 @@ impl World {
         self.now.set(self.now.get().max(at));
     }
 
-    /// Charges one poll.
+    /// Charges one poll. With prices only its core is charged, since one clock for all polls would bound the whole cluster.
     pub(crate) fn count_poll(&self) {
         self.steps.set(self.steps.get() + 1);
-        self.now.set(self.now.get() + POLL_NS);
+        if self.options.prices.is_none() {
+            return self.now.set(self.now.get() + POLL_NS);
+        }
+        self.charge(Work::Poll, 1.0);
+        self.cores.end_poll(self.now(), &mut self.timers.borrow_mut());
+    }
+
+    /// Charges the core of the running task, if the simulation has prices.
+    pub(crate) fn charge(&self, work: Work, units: f64) {
+        if let Some(price) = self.options.prices {
+            self.cores.charge(price(work).mul_f64(units), self.now());
+        }
     }
 
     /// The host of that name; made at its first mention.
@@ -246,6 +262,7 @@ impl World {
     }
 
     pub(crate) fn charge_bytes(&self, host: HostId, len: usize) {
+        self.charge(Work::NetworkKib, len as f64 / 1024.0);
         if let Some(processor) = &mut self.hosts.borrow_mut()[host as usize].processor {
             processor.charge_bytes(len);
         }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::injected::InjectedBug;
+use crate::work::Prices;
 
 /// The shape of a simulated world. The default has latencies but no faults; [`SimOptions::rough`] has both.
 /// Probabilities hold for each unit (network) or operation (disk) while faults are on.
@@ -40,6 +41,8 @@ pub struct SimOptions {
     pub lose_write: f64,
     /// Size of each disk in bytes. Default 64 GiB; only what is written takes memory.
     pub disk_capacity: u64,
+    /// With prices each reactor has a core of its own, and its work takes time. Default: none, and work takes next to no time.
+    pub prices: Option<Prices>,
     /// The bugs to inject; see [`crate::Platform::injected`].
     pub injected: Vec<InjectedBug>,
     /// How many events [`Simulation::trace`] keeps. Default 1000; 0 keeps none.
@@ -66,6 +69,7 @@ impl Default for SimOptions {
             flush_fails: 0.0,
             lose_write: 0.0,
             disk_capacity: 64 << 30,
+            prices: None,
             injected: Vec::new(),
             trace_events: 1000,
         }

@@ -7,6 +7,7 @@ use std::task::Poll;
 
 use super::Process;
 use crate::join::BoxedTask;
+use crate::work::Work;
 
 /// While faults are on, one of this many batches of messages stalls its reactor.
 const STALL_ONE_IN: u64 = 1_000;
@@ -15,9 +16,12 @@ const STALL_MAX_NS: u64 = 6_000_000_000;
 /// The virtual time, in nanoseconds, before which no task of a reactor runs.
 pub(crate) type StalledUntil = Rc<Cell<u64>>;
 
-/// Delays a batch of messages by 1 µs to 1 ms.
-pub(crate) async fn delay(process: &Rc<Process>, stall: Option<&StalledUntil>) {
+/// Delays a batch of `count` messages by 1 µs to 1 ms. With prices it is charged instead.
+pub(crate) async fn delay(process: &Rc<Process>, stall: Option<&StalledUntil>, count: usize) {
     let world = &process.world;
+    if world.options.prices.is_some() {
+        return world.charge(Work::Message, count as f64);
+    }
     if let Some(until) = stall
         && world.faulty(process.host)
         && world.schedule.below(STALL_ONE_IN) == 0

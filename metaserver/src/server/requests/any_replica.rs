@@ -9,9 +9,10 @@ use std::sync::Arc;
 use futures_util::future::LocalBoxFuture;
 use platform::Platform;
 use platform::injected::{InjectedBug, InjectedBugs};
+use platform::work::Work;
 use proto::ask::{self, TypedQuery, View};
 use proto::keys::{self, table};
-use proto::operations::{Ask, Query};
+use proto::operations::{Ask, Command, Query};
 use proto::query::AskObject;
 use proto::rows::ClusterRow;
 use proto::service::{Answer, Failure, Request, class, code};
@@ -22,6 +23,7 @@ use super::kms::KmsKeys;
 use super::{as_of, lookups};
 use crate::apply::trees::exists as is_tree;
 use crate::apply::txn::Txn;
+use crate::consensus::read_ahead::ReplacedObject;
 use crate::consensus::read_index::{CurrentState, ReadRounds};
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
@@ -58,6 +60,16 @@ impl ReplicaReader for Reader {
             Reply::of(answer.unwrap_or_else(Answer::Failed))
         })
     }
+
+    fn read_ahead<'a>(self: Rc<Self>, platform: &'a Platform, command: &'a Command) -> LocalBoxFuture<'a, ()> {
+        Box::pin(async move {
+            if let Some(object) = ReplacedObject::of(command)
+                && let Some(state) = self.rounds.replica().state()
+            {
+                _ = self.state.look_up(platform, state, move |state| object.read(state)).await;
+            }
+        })
+    }
 }
 
 impl Reader {
@@ -65,6 +77,7 @@ impl Reader {
         let platform = peers.platform();
         let _timer = platform.meters().replica_reads.start(platform.clock());
         let CurrentState { state, is_leader_busy } = self.rounds.current_state(peers).await?;
+        platform.charge(Work::Lookup, 1);
         let keyring = self.keyring.clone();
         let injected = platform.injected_bugs();
         let earlier_rows = match injected.has(InjectedBug::ReadOfTwoViews) {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use platform::injected::InjectedBug;
+use platform::work::Work;
 use proto::account::Generations;
 use proto::ask::{self, BucketView, TreeAnswer, TypedQuery, View};
 use proto::keys::{self, table};
@@ -96,6 +97,7 @@ impl Queries {
         if self.needs_barrier(&query)? {
             context.replica.read_barrier().await?;
         }
+        context.platform.charge(Work::Lookup, 1);
         let is_leader_busy = query.is_lookup() && context.shared_replica.is_leader_busy(context.platform.clock().now());
         let txn = Txn::new(context.replica.store());
         let mut view = match lookups::refusal(&txn, &query)? {

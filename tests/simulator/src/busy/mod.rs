@@ -6,7 +6,7 @@
 mod clients;
 mod link_use;
 mod load;
-mod nodes;
+pub(crate) mod nodes;
 pub mod shape;
 
 use std::cell::Cell;
@@ -14,6 +14,7 @@ use std::error::Error;
 use std::rc::Rc;
 use std::time::Duration;
 
+use client::blob::BlobConfig;
 use futures_util::future::{join_all, try_join_all};
 use metaserver::server::times::ServerTimes;
 use platform::injected::InjectedBug;
@@ -52,7 +53,8 @@ pub fn run(seed: u64, shortage: Shortage, injected: &[InjectedBug], trace_events
     let shape = Rc::new(BusyShape::draw(&draw, shortage));
     let machines = (0..shape.machine_count).map(|index| {
         let mut machine = Machine::alone(&format!("n{index}"), shape.disks_each);
-        machine.times = Cell::new(ServerTimes { echo_bytes: RATED_ECHO_BYTES, ..ServerTimes::default() });
+        let busy_percent = crate::shape::busy_percent(seed);
+        machine.times = Cell::new(ServerTimes { echo_bytes: RATED_ECHO_BYTES, busy_percent, ..ServerTimes::default() });
         simulation.set_link(&machine.name, shape.link_of(index));
         machine
     });
@@ -95,7 +97,11 @@ impl Story {
     }
 
     async fn set_up(&self) -> Result<Vec<Rc<Load>>, Box<dyn Error>> {
-        let nodes = nodes::found(&self.site, self.shape.policy).await?;
+        let nodes = nodes::found(
+            &self.site,
+            BlobConfig { append_unit: nodes::APPEND_BYTES, ..BlobConfig::new(self.shape.policy, 3) },
+        )
+        .await?;
         // The leader must have heard of every disk, or the first chunks would be crowded.
         self.sleep(IDLE).await;
         let prepare = async |gateway: &usize| -> Result<Rc<Load>, Box<dyn Error>> {

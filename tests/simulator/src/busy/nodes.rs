@@ -10,13 +10,14 @@ use client::object::Objects;
 use metaserver::server::MetaServer;
 use node::NodeError;
 use node::gateways::ChunkLayer;
-use node::gateways::reactors::ClientStack;
+use node::gateways::reactors::{self, ClientStack};
 use node::membership::founding::{self, NodeOptions};
 use node::membership::supervisor::ReplicaSettings;
 use node::startup::local_node::{LocalNode, NodeConfig};
 use node::startup::storage::Storage;
 use node::stores::StoreSettings;
 use platform::Platform;
+use platform::reactor::remote::Remote;
 use types::redundancy::Redundancy;
 
 use crate::membership::machine;
@@ -27,8 +28,10 @@ pub(super) const APPEND_BYTES: usize = 256 << 10;
 
 const POLL: Duration = Duration::from_millis(100);
 
-pub(super) struct WholeNode {
+pub(crate) struct WholeNode {
     pub stack: ClientStack,
+    /// Those of reactors 1 and up.
+    pub others: Vec<Remote<ClientStack>>,
     storage: Storage,
     _node: LocalNode,
 }
@@ -39,8 +42,8 @@ impl WholeNode {
     }
 }
 
-/// Founds the cluster and starts a node on each machine. Returns when three of them vote.
-pub(super) async fn found(site: &Site, policy: Redundancy) -> Result<Vec<Rc<WholeNode>>, Box<dyn Error>> {
+/// Founds the cluster and starts a node on each machine. Returns when three of them vote, or the only one.
+pub(crate) async fn found(site: &Site, blobs: BlobConfig) -> Result<Vec<Rc<WholeNode>>, Box<dyn Error>> {
     let mut nodes: Vec<Rc<WholeNode>> = Vec::new();
     for machine in &site.machines {
         let name = &machine.name;
@@ -52,11 +55,12 @@ pub(super) async fn found(site: &Site, policy: Redundancy) -> Result<Vec<Rc<Whol
             None => _ = founding::init(&command, &machine.dirs, options).await?,
         }
         let platform = site.simulation.node(name);
-        let node = platform.tasks().spawn(start(platform.clone(), config(machine, policy))).await??;
+        let starting = start(platform.clone(), config(machine, blobs.policy), machine.reactors, blobs);
+        let node = platform.tasks().spawn(starting).await??;
         machine.serving.replace(Some(node.storage.replicas.clone()));
         nodes.push(Rc::new(node));
     }
-    while leader(site).is_none_or(|leader| leader.replica().voters().len() < 3) {
+    while leader(site).is_none_or(|leader| leader.replica().voters().len() < nodes.len().min(3)) {
         site.simulation.platform().clock().sleep(POLL).await;
     }
     Ok(nodes)
@@ -66,7 +70,7 @@ pub(super) fn replicas(site: &Site) -> impl Iterator<Item = MetaServer> {
     site.machines.iter().filter_map(|machine| machine.serving.borrow().as_ref()?.servers().pop())
 }
 
-pub(super) fn leader(site: &Site) -> Option<MetaServer> {
+pub(crate) fn leader(site: &Site) -> Option<MetaServer> {
     replicas(site).filter(|server| server.replica().is_leader()).max_by_key(|server| server.replica().term())
 }
 
@@ -79,15 +83,23 @@ fn config(machine: &Rc<Machine>, policy: Redundancy) -> NodeConfig {
     NodeConfig { redundancy: Some(policy), replicas, stores, ..small }
 }
 
-async fn start(platform: Platform, config: NodeConfig) -> Result<WholeNode, NodeError> {
+async fn start(
+    platform: Platform,
+    config: NodeConfig,
+    reactor_count: usize,
+    blobs: BlobConfig,
+) -> Result<WholeNode, NodeError> {
     let (node, port) = LocalNode::open(&platform, &config).await?;
-    let storage = Storage::start(&platform, &config, &node, port, &[]).await?;
+    let others = reactors::start_others(&platform, reactor_count.try_into().map_err(NodeError::new)?)?;
+    let storage = Storage::start(&platform, &config, &node, port, &others).await?;
     let registered = storage.register(&config, &node).await?;
     let meta = storage.meta.clone();
     // Without a cache, every download reaches the disks.
     let chunks = ChunkLayer::new(&meta, 0);
     chunks.spawn_executor(&meta);
-    let blobs = BlobConfig { append_unit: APPEND_BYTES, ..BlobConfig::new(registered.policy, 3) };
     let objects = Objects::new(meta.clone(), chunks.writer.clone(), chunks.reader.clone(), &registered.cluster, blobs);
-    Ok(WholeNode { stack: ClientStack { meta, chunks, objects }, storage, _node: node })
+    let stack = ClientStack { meta, chunks, objects };
+    let handlers = reactors::spread_handler(&node.peers, &others, &storage.service, &storage.chunk_handler()).await?;
+    let others = stack.spread(&node.naming.stores, &handlers).await?;
+    Ok(WholeNode { stack, others, storage, _node: node })
 }

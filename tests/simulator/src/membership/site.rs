@@ -126,14 +126,15 @@ impl Site {
         let has_zones = seed % 10 == 3 && disaster.is_none();
         let count = if has_zones { 3 * ZONES } else { draw.between(3, 5) };
         let drained = (count > 3 && disaster.is_none() && draw.chance(0.5)).then(|| draw.below(count));
+        let busy_percent = crate::shape::busy_percent(seed);
         let machines = (0..count).map(|index| Machine {
             name: format!("n{}", index + 1),
             zone: if has_zones { format!("z{}", index / 3) } else { String::new() },
             dirs: (0..draw.between(1, 3)).map(|dir| format!("/disk{dir}").into()).collect(),
-            reactors: draw.between(1, 2) as usize,
+            reactors: *draw.pick(&[1, 2, 4]),
             is_founder: index == 0,
             is_drained: drained == Some(index),
-            times: Cell::new(ServerTimes { echo_bytes: RATED_ECHO_BYTES, ..ServerTimes::default() }),
+            times: Cell::new(ServerTimes { echo_bytes: RATED_ECHO_BYTES, busy_percent, ..ServerTimes::default() }),
             ..Machine::default()
         });
         let machines = machines.collect();

@@ -68,7 +68,7 @@ pub async fn work_in_server(cluster: Rc<Cluster>, peers: Peers, node: Node) {
         platform.clock().sleep(Duration::from_millis(100)).await;
     }
     platform.spawn_worker(Heartbeat::without_disks(layers.meta.clone()));
-    let number = SERVER_WORKERS + u32::from(matches!(node, Node::Chunk(_)));
+    let number = SERVER_WORKERS + if let Node::Meta(index) = node { 1 + index as u32 } else { 0 };
     objects::run(cluster, platform, layers.objects, number).await;
 }
 

@@ -47,8 +47,11 @@ pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
         }
         platform.clock().sleep(POLL).await;
     };
-    if index == 0 && cluster.shape.reactors > 1 {
+    if cluster.shape.works_beside_replicas || index == 0 && cluster.shape.reactors > 1 {
         let other = platform.start_simulated_reactor();
+        if cluster.shape.works_beside_replicas && peers.use_helpers(&[other.reactor().clone()]).await.is_err() {
+            return;
+        }
         other.tasks().spawn(super::client::work_in_server(cluster.clone(), peers.share().on(&other), node)).detach();
     }
     loop {
