@@ -32,6 +32,7 @@ use platform::tasks::pin_in_place;
 use proto::ask::{self, TypedQuery};
 use proto::bucket::{ConfigureBucket, SettingEntry};
 use proto::drill_names;
+use proto::home::bucket_partitions;
 use proto::keys::partition_of;
 use proto::level;
 use proto::meta::{CreateBucket, DeleteBucket, PutObject};
@@ -214,7 +215,10 @@ impl Objects {
         if kind == BucketKind::Tree {
             self.needs_level(level::TREES, "tree buckets").await?;
         }
-        let partition = Partition((crc32(name.as_str().as_bytes()) % self.0.partitions) as u16);
+        // It counts only below the feature level at which the metadata chooses one.
+        let mut partitions = bucket_partitions(self.0.partitions);
+        let partition =
+            partitions.nth(crc32(name.as_str().as_bytes()) as usize % partitions.len()).unwrap_or(Partition(0));
         let is_of_drill = self.0.namespace == Namespace::Drill;
         let stored_name = self.0.namespace.name_for_new(&self.0.meta, name.as_str()).await?;
         let body = CommandBody::CreateBucket(CreateBucket {
@@ -224,6 +228,7 @@ impl Objects {
             kind: kind.into(),
             settings,
             is_of_drill,
+            takes_any_partition: self.0.level.has_seen(level::VOLUMES_APART).await,
         });
         self.needs_level(body.rule().level, "bucket settings").await?;
         let outcome = self.0.meta.command(partition, body).await;

@@ -48,10 +48,11 @@
 //! | 40 | restores of cold data are queued by account; a session goes on after any number of commands that never reached the log |
 //! | 41 | lasting opens and share denials of NFS clients are stored, and keep deleted files, which count against quotas; a client has several sessions at one gateway; the small pieces of a file go to a remote as one blob, and a copy by S3 shares cold pieces |
 //! | 42 | large changes of a volume go straight into stripes; an object whose bytes change loses the MD5 that rclone keeps |
+//! | 43 | new volumes are made in partition 0, and new buckets in the other partition that has the fewest |
 
 pub const FIRST: u64 = 1;
 /// The level of this version.
-pub const CURRENT: u64 = 42;
+pub const CURRENT: u64 = 43;
 /// From this level on chunks are transcoded, redundancy can be changed and buckets go to the trash.
 pub const TRANSCODE: u64 = 2;
 /// From this level on there are volumes.
@@ -233,5 +234,7 @@ pub const SHARED_COLD_BYTES: u64 = 41;
 pub const STRIPED_CHANGES: u64 = 42;
 /// From this level on an object whose bytes change loses [the MD5 that rclone keeps](crate::object_edits::MD5_OF_RCLONE).
 pub const NO_STALE_MD5: u64 = 42;
+/// From this level on the metadata chooses the partition of a new bucket, and restores and the mirror keep buckets and volumes apart.
+pub const VOLUMES_APART: u64 = 43;
 /// The feature level that is assumed for a mount which does not report one. Only one release had such mounts.
 pub const OF_FIRST_MOUNTS: u64 = 12;

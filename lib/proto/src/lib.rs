@@ -28,6 +28,7 @@ pub mod event;
 pub mod export;
 pub mod forward;
 pub mod frame;
+pub mod home;
 pub mod incarnation;
 pub mod keys;
 pub mod leader_time;

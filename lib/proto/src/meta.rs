@@ -214,6 +214,9 @@ pub struct CreateBucket {
     /// See [`crate::rows::BucketRow::real_name`].
     #[prost(string, optional, tag = "6")]
     pub real_name: Option<String>,
+    /// It is made in the partition with the fewest buckets, and not in that of the command.
+    #[prost(bool, tag = "7")]
+    pub takes_any_partition: bool,
 }
 
 /// Deletes an empty bucket.

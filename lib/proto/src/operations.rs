@@ -1,5 +1,5 @@
 //! One row for each command and each query of the metadata: its message and field number, its feature level, the roles
-//! that may send it, and for a command whether it may use the reserved space of the metadata's disk, and what it changes.
+//! that may send it, and for a command its home, whether it may use the reserved space of the metadata's disk, and what it changes.
 
 use types::ids::VolumeId;
 
@@ -7,6 +7,7 @@ use crate::bucket::{self, SettingEntry, SettingKind};
 use crate::effects::Changes::{self, Accounts, Bucket, BucketNamed, NoDataset, Volume, VolumeNamed};
 use crate::effects::{AddEffects, Effects, Mirrored, Removal};
 use crate::encryption::{DEFAULT_KEY, KmsAction};
+use crate::home::Home;
 use crate::level::{self, FIRST};
 use crate::query::{self, AskAll, health};
 use crate::roles::Roles;
@@ -60,160 +61,160 @@ operations! {
 
     pub enum Body in body -> CommandRule<'_> {
         // The cluster, its processes and disks.
-        InitCluster(rows::ClusterRow) = 10 => FIRST, MEMBERS, ALWAYS, NoDataset;
-        RegisterSession(meta::RegisterSession) = 11 => FIRST, PROCESSES, ALWAYS, NoDataset;
-        EndSession(meta::EndSession) = 12 => FIRST, LEADER, ALWAYS, NoDataset;
-        RegisterDisk(rows::DiskRow) = 13 => FIRST, MEMBERS, ALWAYS, NoDataset;
-        LoseDisk(meta::LoseDisk) = 14 => FIRST, LEADER, ALWAYS, NoDataset;
-        DrainDisks(members::DrainDisks) = 23 => FIRST, MEMBERS, ALWAYS, NoDataset;
-        RemoveDisk(members::RemoveDisk) = 24 => FIRST, MEMBERS, ALWAYS, NoDataset;
-        SetRedundancy(members::SetRedundancy) = 25 => level::TRANSCODE, MEMBERS, ALWAYS, NoDataset;
-        SetRepairShare(background::SetRepairShare) = 155 => level::REPAIR_SHARE, GATEWAY, ALWAYS, NoDataset;
-        SetCompression(crate::rows::Compression) = 157 => level::COMPRESSION, GATEWAY, ALWAYS, NoDataset;
-        RaiseLevel(members::RaiseLevel) = 26 => FIRST, MEMBERS, ALWAYS, NoDataset;
-        DropShards(meta::DropShards) = 27 => level::PAGES, LEADER, ALWAYS, NoDataset;
-        ReleaseChunks(meta::ReleaseChunks) = 28 => level::PAGES, LEADER, ALWAYS, NoDataset;
-        PurgeSessions(meta::PurgeSessions) = 125 => level::SESSIONS_PURGED, LEADER, ALWAYS, NoDataset;
+        InitCluster(rows::ClusterRow) = 10 => Home::Root, FIRST, MEMBERS, ALWAYS, NoDataset;
+        RegisterSession(meta::RegisterSession) = 11 => Home::Group, FIRST, PROCESSES, ALWAYS, NoDataset;
+        EndSession(meta::EndSession) = 12 => Home::Group, FIRST, LEADER, ALWAYS, NoDataset;
+        RegisterDisk(rows::DiskRow) = 13 => Home::Root, FIRST, MEMBERS, ALWAYS, NoDataset;
+        LoseDisk(meta::LoseDisk) = 14 => Home::Root, FIRST, LEADER, ALWAYS, NoDataset;
+        DrainDisks(members::DrainDisks) = 23 => Home::Root, FIRST, MEMBERS, ALWAYS, NoDataset;
+        RemoveDisk(members::RemoveDisk) = 24 => Home::Root, FIRST, MEMBERS, ALWAYS, NoDataset;
+        SetRedundancy(members::SetRedundancy) = 25 => Home::Root, level::TRANSCODE, MEMBERS, ALWAYS, NoDataset;
+        SetRepairShare(background::SetRepairShare) = 155 => Home::Root, level::REPAIR_SHARE, GATEWAY, ALWAYS, NoDataset;
+        SetCompression(crate::rows::Compression) = 157 => Home::Root, level::COMPRESSION, GATEWAY, ALWAYS, NoDataset;
+        RaiseLevel(members::RaiseLevel) = 26 => Home::Everywhere, FIRST, MEMBERS, ALWAYS, NoDataset;
+        DropShards(meta::DropShards) = 27 => Home::Group, level::PAGES, LEADER, ALWAYS, NoDataset;
+        ReleaseChunks(meta::ReleaseChunks) = 28 => Home::Group, level::PAGES, LEADER, ALWAYS, NoDataset;
+        PurgeSessions(meta::PurgeSessions) = 125 => Home::Group, level::SESSIONS_PURGED, LEADER, ALWAYS, NoDataset;
         ConfigureDisks(members::ConfigureDisks) = 120 as body
-            => if body.is_slow_by_design.is_some() { level::SICK_PARTS } else { level::DEVICE_CLASSES }, GATEWAY, ALWAYS,
+            => Home::Root, if body.is_slow_by_design.is_some() { level::SICK_PARTS } else { level::DEVICE_CLASSES }, GATEWAY, ALWAYS,
             NoDataset;
-        SetVoters(members::SetVoters) = 121 => level::SPREAD_VOTERS, GATEWAY, ALWAYS, NoDataset;
-        GiveUpDisk(members::NamedDisk) = 127 => level::RETURNING_DISKS, LEADER, ALWAYS, NoDataset;
-        TakeBackDisk(members::NamedDisk) = 128 => level::RETURNING_DISKS, LEADER, ALWAYS, NoDataset;
-        SetMaintenance(members::SetMaintenance) = 129 => level::RETURNING_DISKS, GATEWAY, ALWAYS, NoDataset;
-        SetRebuildDelay(members::SetRebuildDelay) = 130 => level::RETURNING_DISKS, GATEWAY, ALWAYS, NoDataset;
+        SetVoters(members::SetVoters) = 121 => Home::Root, level::SPREAD_VOTERS, GATEWAY, ALWAYS, NoDataset;
+        GiveUpDisk(members::NamedDisk) = 127 => Home::Root, level::RETURNING_DISKS, LEADER, ALWAYS, NoDataset;
+        TakeBackDisk(members::NamedDisk) = 128 => Home::Root, level::RETURNING_DISKS, LEADER, ALWAYS, NoDataset;
+        SetMaintenance(members::SetMaintenance) = 129 => Home::Root, level::RETURNING_DISKS, GATEWAY, ALWAYS, NoDataset;
+        SetRebuildDelay(members::SetRebuildDelay) = 130 => Home::Root, level::RETURNING_DISKS, GATEWAY, ALWAYS, NoDataset;
         // The metadata's backup and recovery.
-        NoteBackup(backup::BackupRow) = 122 => level::RECOVERY, LEADER, ALWAYS, NoDataset;
-        ForgetBackup(backup::ForgetBackup) = 123 => level::RECOVERY, GATEWAY, ALWAYS, NoDataset;
-        FinishRecovery(backup::FinishRecovery) = 124 => level::RECOVERY, GATEWAY, ALWAYS, NoDataset;
+        NoteBackup(backup::BackupRow) = 122 => Home::Group, level::RECOVERY, LEADER, ALWAYS, NoDataset;
+        ForgetBackup(backup::ForgetBackup) = 123 => Home::Group, level::RECOVERY, GATEWAY, ALWAYS, NoDataset;
+        FinishRecovery(backup::FinishRecovery) = 124 => Home::Root, level::RECOVERY, GATEWAY, ALWAYS, NoDataset;
         // Chunks.
-        GrantChunks(meta::GrantChunks) = 15 => FIRST, LEADER, ALWAYS, NoDataset;
-        RaiseEpoch(meta::RaiseEpoch) = 16 => FIRST, LEADER, ALWAYS, NoDataset;
-        SealChunk(meta::SealChunk) = 17 => FIRST, LEADER, ALWAYS, NoDataset;
-        ShortenChunk(meta::ShortenChunk) = 156 => level::SHORTENED_CHUNKS, LEADER, ALWAYS, NoDataset;
-        StartMove(meta::StartMove) = 18 => FIRST, LEADER, ALWAYS, NoDataset;
-        FinishMove(meta::FinishMove) = 19 => FIRST, LEADER, ALWAYS, NoDataset;
-        Deleted(meta::Deleted) = 20 => FIRST, LEADER, ALWAYS, NoDataset;
-        MarkBad(meta::DiskShards) = 21 => FIRST, LEADER, ALWAYS, NoDataset;
-        MarkAbsent(meta::DiskShards) = 131 => level::RETURNING_DISKS, LEADER, ALWAYS, NoDataset;
-        MarkPresent(meta::DiskShards) = 132 => level::RETURNING_DISKS, LEADER, ALWAYS, NoDataset;
-        DropUnknown(meta::DiskShards) = 22 => FIRST, LEADER, ALWAYS, NoDataset;
-        MoveExtents(meta::MoveExtents) = 38 => FIRST, MEMBERS, ALWAYS, NoDataset;
-        NoteLoss(damage::NoteLoss) = 220 => level::BOUNDED_DAMAGE, MEMBERS, ALWAYS, NoDataset;
-        NoteExpanded(space::NoteExpanded) = 230 => level::BOUNDED_DAMAGE, AND_HOSTS, ALWAYS, NoDataset;
+        GrantChunks(meta::GrantChunks) = 15 => Home::Partition, FIRST, LEADER, ALWAYS, NoDataset;
+        RaiseEpoch(meta::RaiseEpoch) = 16 => Home::Partition, FIRST, LEADER, ALWAYS, NoDataset;
+        SealChunk(meta::SealChunk) = 17 => Home::Partition, FIRST, LEADER, ALWAYS, NoDataset;
+        ShortenChunk(meta::ShortenChunk) = 156 => Home::Partition, level::SHORTENED_CHUNKS, LEADER, ALWAYS, NoDataset;
+        StartMove(meta::StartMove) = 18 => Home::Partition, FIRST, LEADER, ALWAYS, NoDataset;
+        FinishMove(meta::FinishMove) = 19 => Home::Partition, FIRST, LEADER, ALWAYS, NoDataset;
+        Deleted(meta::Deleted) = 20 => Home::Group, FIRST, LEADER, ALWAYS, NoDataset;
+        MarkBad(meta::DiskShards) = 21 => Home::Group, FIRST, LEADER, ALWAYS, NoDataset;
+        MarkAbsent(meta::DiskShards) = 131 => Home::Group, level::RETURNING_DISKS, LEADER, ALWAYS, NoDataset;
+        MarkPresent(meta::DiskShards) = 132 => Home::Group, level::RETURNING_DISKS, LEADER, ALWAYS, NoDataset;
+        DropUnknown(meta::DiskShards) = 22 => Home::Group, FIRST, LEADER, ALWAYS, NoDataset;
+        MoveExtents(meta::MoveExtents) = 38 => Home::Partition, FIRST, MEMBERS, ALWAYS, NoDataset;
+        NoteLoss(damage::NoteLoss) = 220 => Home::Partition, level::BOUNDED_DAMAGE, MEMBERS, ALWAYS, NoDataset;
+        NoteExpanded(space::NoteExpanded) = 230 => Home::Partition, level::BOUNDED_DAMAGE, AND_HOSTS, ALWAYS, NoDataset;
         // Buckets and objects.
-        CreateBucket(meta::CreateBucket) = 30 as body => level_of_bucket(body), MEMBERS, GROWS,
+        CreateBucket(meta::CreateBucket) = 30 as body => Home::Group, level_of_bucket(body), MEMBERS, GROWS,
             NoDataset.mirroring(Mirrored::Outcome);
-        DeleteBucket(meta::DeleteBucket) = 31 as body => FIRST, MEMBERS, ALWAYS,
+        DeleteBucket(meta::DeleteBucket) = 31 as body => Home::Partition, FIRST, MEMBERS, ALWAYS,
             BucketNamed(&body.name).removing(Removal::Dataset);
-        PutObject(meta::PutObject) = 32 as body => body.meta.level().max(body.conditions.level()), MEMBERS, GROWS,
+        PutObject(meta::PutObject) = 32 as body => Home::Partition, body.meta.level().max(body.conditions.level()), MEMBERS, GROWS,
             Bucket(body.bucket());
         DeleteObject(meta::DeleteObject) = 33 as body
-            => body.level(), MEMBERS, ALWAYS, Bucket(body.bucket());
-        CreateUpload(meta::CreateUpload) = 34 as body => body.meta.level(), MEMBERS, GROWS, Bucket(body.bucket());
-        PutPart(meta::PutPart) = 35 as body => FIRST, MEMBERS, GROWS, Bucket(body.bucket());
+            => Home::Partition, body.level(), MEMBERS, ALWAYS, Bucket(body.bucket());
+        CreateUpload(meta::CreateUpload) = 34 as body => Home::Partition, body.meta.level(), MEMBERS, GROWS, Bucket(body.bucket());
+        PutPart(meta::PutPart) = 35 as body => Home::Partition, FIRST, MEMBERS, GROWS, Bucket(body.bucket());
         CompleteUpload(meta::CompleteUpload) = 36 as body
-            => body.meta.level().max(body.conditions.level()), MEMBERS, ALWAYS, Bucket(body.bucket());
-        AbortUpload(meta::AbortUpload) = 37 as body => FIRST, MEMBERS, ALWAYS, Bucket(body.bucket());
-        ExpireUpload(meta::ExpireUpload) = 39 as body => level::UPLOADS_EXPIRE, LEADER, ALWAYS, Bucket(body.bucket());
-        ReleaseBlobs(meta::ReleaseBlobs) = 126 => level::BOUNDED_DELETES, LEADER, ALWAYS, NoDataset;
-        PutAccessKey(meta::PutAccessKey) = 40 as body => FIRST, GATEWAY, GROWS,
+            => Home::Partition, body.meta.level().max(body.conditions.level()), MEMBERS, ALWAYS, Bucket(body.bucket());
+        AbortUpload(meta::AbortUpload) = 37 as body => Home::Partition, FIRST, MEMBERS, ALWAYS, Bucket(body.bucket());
+        ExpireUpload(meta::ExpireUpload) = 39 as body => Home::Partition, level::UPLOADS_EXPIRE, LEADER, ALWAYS, Bucket(body.bucket());
+        ReleaseBlobs(meta::ReleaseBlobs) = 126 => Home::Group, level::BOUNDED_DELETES, LEADER, ALWAYS, NoDataset;
+        PutAccessKey(meta::PutAccessKey) = 40 as body => Home::Root, FIRST, GATEWAY, GROWS,
             if body.row.is_root { NoDataset } else { Accounts }.mirroring(Mirrored::AccessKey(&body.access_key));
-        ChangeAccount(account::ChangeAccount) = 100 as body => level::S3_SETTINGS, GATEWAY, ALWAYS,
+        ChangeAccount(account::ChangeAccount) = 100 as body => Home::Root, level::S3_SETTINGS, GATEWAY, ALWAYS,
             Accounts.mirroring(Mirrored::Account(body));
-        NoteKeyUse(account::NoteKeyUse) = 101 => level::S3_SETTINGS, GATEWAY, ALWAYS, NoDataset;
-        RevokeSession(account::ConsoleSession) = 102 => level::REVOKED_SESSIONS, GATEWAY, ALWAYS, NoDataset;
-        DeleteAccessKey(meta::DeleteAccessKey) = 41 as body => FIRST, GATEWAY, ALWAYS,
+        NoteKeyUse(account::NoteKeyUse) = 101 => Home::Root, level::S3_SETTINGS, GATEWAY, ALWAYS, NoDataset;
+        RevokeSession(account::ConsoleSession) = 102 => Home::Root, level::REVOKED_SESSIONS, GATEWAY, ALWAYS, NoDataset;
+        DeleteAccessKey(meta::DeleteAccessKey) = 41 as body => Home::Root, FIRST, GATEWAY, ALWAYS,
             Changes::AccountsUnlessRootKey(&body.access_key).mirroring(Mirrored::AccessKey(&body.access_key));
-        CreateSealingKey(sealing::CreateSealingKey) = 135 => level::TENANTS, GATEWAY, ALWAYS, NoDataset;
-        ResealSecrets(sealing::ResealSecrets) = 136 => level::TENANTS, LEADER, ALWAYS, NoDataset;
+        CreateSealingKey(sealing::CreateSealingKey) = 135 => Home::Root, level::TENANTS, GATEWAY, ALWAYS, NoDataset;
+        ResealSecrets(sealing::ResealSecrets) = 136 => Home::Root, level::TENANTS, LEADER, ALWAYS, NoDataset;
         // Settings, versions and lifecycle. Lifecycle rules and released locks free space, so a full disk takes them.
-        ConfigureBucket(bucket::ConfigureBucket) = 90 as body => level_of_settings(&body.settings), GATEWAY, ALWAYS,
+        ConfigureBucket(bucket::ConfigureBucket) = 90 as body => Home::Partition, level_of_settings(&body.settings), GATEWAY, ALWAYS,
             Bucket(body.bucket());
-        CopyObject(version::CopyObject) = 93 as body => body.level(), GATEWAY, GROWS, Bucket(body.bucket());
-        RenameObject(object_edits::RenameObject) = 210 as body => body.source.level(), GATEWAY, GROWS,
+        CopyObject(version::CopyObject) = 93 as body => Home::Partition, body.level(), GATEWAY, GROWS, Bucket(body.bucket());
+        RenameObject(object_edits::RenameObject) = 210 as body => Home::Partition, body.source.level(), GATEWAY, GROWS,
             Bucket(body.source.version.bucket());
-        AppendObject(object_edits::AppendObject) = 211 as body => body.target.level(), GATEWAY, GROWS,
+        AppendObject(object_edits::AppendObject) = 211 as body => Home::Partition, body.target.level(), GATEWAY, GROWS,
             Bucket(body.target.version.bucket());
-        UpdateObject(version::UpdateObject) = 94 as body => level::S3_SETTINGS, GATEWAY, ALWAYS,
+        UpdateObject(version::UpdateObject) = 94 as body => Home::Partition, level::S3_SETTINGS, GATEWAY, ALWAYS,
             Bucket(body.target.bucket());
-        Transition(version::Transition) = 96 as body => level::S3_SETTINGS, GATEWAY, GROWS, Bucket(body.target.bucket());
-        SetQuota(bucket::SetQuota) = 92 as body => level_of_quota(body), GATEWAY, ALWAYS, effects_of_quota(body);
+        Transition(version::Transition) = 96 as body => Home::Partition, level::S3_SETTINGS, GATEWAY, GROWS, Bucket(body.target.bucket());
+        SetQuota(bucket::SetQuota) = 92 as body => Home::Partition, level_of_quota(body), GATEWAY, ALWAYS, effects_of_quota(body);
         SetClass(class::SetClass) = 97 as body
-            => if body.device() == DeviceClass::Unknown { level::S3_SETTINGS } else { level::DEVICE_CLASSES }, GATEWAY, ALWAYS,
+            => Home::Root, if body.device() == DeviceClass::Unknown { level::S3_SETTINGS } else { level::DEVICE_CLASSES }, GATEWAY, ALWAYS,
             NoDataset;
-        AcknowledgeEvents(event::AcknowledgeEvents) = 99 => level::S3_SETTINGS, GATEWAY, ALWAYS, NoDataset;
-        BindName(sign_in::BindName) = 232 => level::BOUND_NAMES, GATEWAY, ALWAYS, NoDataset;
-        ReleaseName(sign_in::ReleaseName) = 233 => level::BOUND_NAMES, GATEWAY, ALWAYS, NoDataset;
-        PutOperatorSetting(operator_setting::OperatorSetting) = 212 as body => body.level(), GATEWAY, ALWAYS, NoDataset;
-        CountUsage(bucket::CountUsage) = 91 => level::S3_SETTINGS, LEADER, ALWAYS, NoDataset;
-        RunLifecycle(lifecycle::RunLifecycle) = 95 as body => body.level(), LEADER, ALWAYS, Bucket(body.bucket());
-        StoreClock(lifecycle::StoreClock) = 98 => level::S3_SETTINGS, LEADER, ALWAYS, NoDataset;
-        NoteChecks(crate::periodic_check::ChecksRow) = 231 => level::BOUNDED_DAMAGE, LEADER, ALWAYS, NoDataset;
+        AcknowledgeEvents(event::AcknowledgeEvents) = 99 => Home::Group, level::S3_SETTINGS, GATEWAY, ALWAYS, NoDataset;
+        BindName(sign_in::BindName) = 232 => Home::Root, level::BOUND_NAMES, GATEWAY, ALWAYS, NoDataset;
+        ReleaseName(sign_in::ReleaseName) = 233 => Home::Root, level::BOUND_NAMES, GATEWAY, ALWAYS, NoDataset;
+        PutOperatorSetting(operator_setting::OperatorSetting) = 212 as body => Home::Root, body.level(), GATEWAY, ALWAYS, NoDataset;
+        CountUsage(bucket::CountUsage) = 91 => Home::Partition, level::S3_SETTINGS, LEADER, ALWAYS, NoDataset;
+        RunLifecycle(lifecycle::RunLifecycle) = 95 as body => Home::Partition, body.level(), LEADER, ALWAYS, Bucket(body.bucket());
+        StoreClock(lifecycle::StoreClock) = 98 => Home::Group, level::S3_SETTINGS, LEADER, ALWAYS, NoDataset;
+        NoteChecks(crate::periodic_check::ChecksRow) = 231 => Home::Group, level::BOUNDED_DAMAGE, LEADER, ALWAYS, NoDataset;
         // Snapshots of flat buckets, and clones of both kinds. A tree's snapshots are changed by `ManageTree`.
-        ManageFlatSnapshots(change::ManageTree) = 150 as body => level::BUCKET_SNAPSHOTS, GATEWAY, ALWAYS,
+        ManageFlatSnapshots(change::ManageTree) = 150 as body => Home::Partition, level::BUCKET_SNAPSHOTS, GATEWAY, ALWAYS,
             effects_of_managing(body);
-        CloneBucket(bucket_snapshot::CloneBucket) = 151 => level::BUCKET_SNAPSHOTS, GATEWAY, GROWS, NoDataset;
-        FillClone(bucket_snapshot::FillClone) = 152 as body => level::BUCKET_SNAPSHOTS, LEADER, GROWS,
+        CloneBucket(bucket_snapshot::CloneBucket) = 151 => Home::Partition, level::BUCKET_SNAPSHOTS, GATEWAY, GROWS, NoDataset;
+        FillClone(bucket_snapshot::FillClone) = 152 as body => Home::Partition, level::BUCKET_SNAPSHOTS, LEADER, GROWS,
             NoDataset.mirroring(Mirrored::Clone(&body.name));
-        CancelClone(bucket_snapshot::CancelClone) = 153 => level::BUCKET_SNAPSHOTS, GATEWAY, ALWAYS, NoDataset;
+        CancelClone(bucket_snapshot::CancelClone) = 153 => Home::Partition, level::BUCKET_SNAPSHOTS, GATEWAY, ALWAYS, NoDataset;
         // The trash.
-        TrashBucket(trash::TrashBucket) = 50 as body => level::TRANSCODE, MEMBERS, ALWAYS,
+        TrashBucket(trash::TrashBucket) = 50 as body => Home::Partition, level::TRANSCODE, MEMBERS, ALWAYS,
             BucketNamed(&body.name).removing(Removal::Dataset);
         RestoreBucket(trash::RestoreBucket) = 51 as body
-            => if body.settings.is_empty() { FIRST } else { level::RESTORED_SETTINGS }, MEMBERS, ALWAYS,
+            => Home::Partition, if body.settings.is_empty() { FIRST } else { level::RESTORED_SETTINGS }, MEMBERS, ALWAYS,
             Bucket(body.bucket()).mirroring(Mirrored::Outcome);
-        PurgeBucket(trash::PurgeBucket) = 52 as body => FIRST, MEMBERS, ALWAYS,
+        PurgeBucket(trash::PurgeBucket) = 52 as body => Home::Partition, FIRST, MEMBERS, ALWAYS,
             Bucket(body.bucket()).removing(Removal::FromTrash);
-        PurgePage(trash::PurgePage) = 53 => FIRST, LEADER, ALWAYS, NoDataset;
-        TrashVolume(trash::TrashVolume) = 54 as body => level::VOLUME_TRASH, MEMBERS, ALWAYS,
+        PurgePage(trash::PurgePage) = 53 => Home::Partition, FIRST, LEADER, ALWAYS, NoDataset;
+        TrashVolume(trash::TrashVolume) = 54 as body => Home::Volumes, level::VOLUME_TRASH, MEMBERS, ALWAYS,
             VolumeNamed(&body.name).removing(Removal::Dataset);
-        RestoreVolume(trash::RestoreVolume) = 55 as body => level::VOLUME_TRASH, MEMBERS, ALWAYS,
+        RestoreVolume(trash::RestoreVolume) = 55 as body => Home::Volumes, level::VOLUME_TRASH, MEMBERS, ALWAYS,
             Volume(body.volume()).mirroring(Mirrored::Outcome);
-        GiveUpVolume(trash::GiveUpVolume) = 56 as body => level::VOLUME_TRASH, MEMBERS, ALWAYS,
+        GiveUpVolume(trash::GiveUpVolume) = 56 as body => Home::Volumes, level::VOLUME_TRASH, MEMBERS, ALWAYS,
             Volume(body.volume()).removing(Removal::FromTrash);
         // Keys of encrypted objects.
-        ChangeKmsKey(encryption::ChangeKmsKey) = 110 as body => level::S3_SETTINGS, GATEWAY, ALWAYS,
+        ChangeKmsKey(encryption::ChangeKmsKey) = 110 as body => Home::Root, level::S3_SETTINGS, GATEWAY, ALWAYS,
             effects_of_kms_key(body);
-        UseRootKey(root_key::UseRootKey) = 133 => level::ROOT_KEY_ROTATION, GATEWAY, ALWAYS, NoDataset;
-        RewrapKeys(root_key::RewrapKeys) = 134 => level::ROOT_KEY_ROTATION, LEADER, ALWAYS, NoDataset;
+        UseRootKey(root_key::UseRootKey) = 133 => Home::Root, level::ROOT_KEY_ROTATION, GATEWAY, ALWAYS, NoDataset;
+        RewrapKeys(root_key::RewrapKeys) = 134 => Home::Root, level::ROOT_KEY_ROTATION, LEADER, ALWAYS, NoDataset;
         // Volumes.
         CreateVolume(volume::CreateVolume) = 60 as body
-            => if body.stays_plain { level::COMPRESSION } else { level::VOLUMES }, MEMBERS, ALWAYS,
+            => Home::Volumes, if body.stays_plain { level::COMPRESSION } else { level::VOLUMES }, MEMBERS, ALWAYS,
             NoDataset.mirroring(Mirrored::Outcome).storing_key(&body.encryption);
-        DeleteVolume(volume::DeleteVolume) = 61 as body => FIRST, MEMBERS, ALWAYS,
+        DeleteVolume(volume::DeleteVolume) = 61 as body => Home::Volumes, FIRST, MEMBERS, ALWAYS,
             VolumeNamed(&body.name).removing(Removal::Dataset);
-        PurgeVolume(volume::PurgeVolume) = 62 => FIRST, LEADER, ALWAYS, NoDataset;
-        ResizeVolume(volume::ResizeVolume) = 63 as body => FIRST, AND_HOSTS, ALWAYS, VolumeNamed(&body.name);
-        AttachVolume(volume::AttachVolume) = 64 as body => level_of_stripes(body.replays_stripes), AND_HOSTS, ALWAYS,
+        PurgeVolume(volume::PurgeVolume) = 62 => Home::Volumes, FIRST, LEADER, ALWAYS, NoDataset;
+        ResizeVolume(volume::ResizeVolume) = 63 as body => Home::Volumes, FIRST, AND_HOSTS, ALWAYS, VolumeNamed(&body.name);
+        AttachVolume(volume::AttachVolume) = 64 as body => Home::Volumes, level_of_stripes(body.replays_stripes), AND_HOSTS, ALWAYS,
             if body.for_mirror || body.for_maintenance { Changes::BackgroundOwner(body) } else { VolumeNamed(&body.name) };
-        DetachVolume(volume::DetachVolume) = 65 => FIRST, AND_HOSTS, ALWAYS, NoDataset;
-        TakeChunks(volume::TakeChunks) = 66 as body => level_of_stripes(body.is_for_striped_changes), AND_HOSTS, ALWAYS,
+        DetachVolume(volume::DetachVolume) = 65 => Home::Volumes, FIRST, AND_HOSTS, ALWAYS, NoDataset;
+        TakeChunks(volume::TakeChunks) = 66 as body => Home::Volumes, level_of_stripes(body.is_for_striped_changes), AND_HOSTS, ALWAYS,
             NoDataset;
-        Checkpoint(volume::Checkpoint) = 67 as body => level_of_stripes(body.stripes_from_order.is_some()), AND_HOSTS,
+        Checkpoint(volume::Checkpoint) = 67 as body => Home::Volumes, level_of_stripes(body.stripes_from_order.is_some()), AND_HOSTS,
             ALWAYS, NoDataset;
-        WantSnapshot(volume::WantSnapshot) = 68 as body => level::SNAPSHOTS, MEMBERS, ALWAYS, VolumeNamed(&body.name);
-        TakeSnapshot(volume::TakeSnapshot) = 69 as body => level::SNAPSHOTS, AND_HOSTS, ALWAYS,
+        WantSnapshot(volume::WantSnapshot) = 68 as body => Home::Volumes, level::SNAPSHOTS, MEMBERS, ALWAYS, VolumeNamed(&body.name);
+        TakeSnapshot(volume::TakeSnapshot) = 69 as body => Home::Volumes, level::SNAPSHOTS, AND_HOSTS, ALWAYS,
             if body.request == 0 { VolumeNamed(&body.name) } else { NoDataset };
-        DeleteSnapshot(volume::DeleteSnapshot) = 70 as body => level::SNAPSHOTS, MEMBERS, ALWAYS,
+        DeleteSnapshot(volume::DeleteSnapshot) = 70 as body => Home::Volumes, level::SNAPSHOTS, MEMBERS, ALWAYS,
             if body.trashed == 0 { VolumeNamed(&body.name) } else { Volume(VolumeId(body.trashed)) }
                 .removing(Removal::Snapshot(&body.snapshot));
-        CloneVolume(volume::CloneVolume) = 71 => level::SNAPSHOTS, MEMBERS, ALWAYS,
+        CloneVolume(volume::CloneVolume) = 71 => Home::Volumes, level::SNAPSHOTS, MEMBERS, ALWAYS,
             NoDataset.mirroring(Mirrored::Outcome);
-        RollBack(volume::RollBack) = 72 as body => level::SNAPSHOTS, AND_HOSTS, ALWAYS, Volume(body.volume());
-        SetQos(volume::SetQos) = 73 as body => level::SNAPSHOTS, MEMBERS, ALWAYS, VolumeNamed(&body.name);
-        RenameVolume(volume::RenameVolume) = 74 as body => level::SNAPSHOTS, MEMBERS, ALWAYS,
+        RollBack(volume::RollBack) = 72 as body => Home::Volumes, level::SNAPSHOTS, AND_HOSTS, ALWAYS, Volume(body.volume());
+        SetQos(volume::SetQos) = 73 as body => Home::Volumes, level::SNAPSHOTS, MEMBERS, ALWAYS, VolumeNamed(&body.name);
+        RenameVolume(volume::RenameVolume) = 74 as body => Home::Volumes, level::SNAPSHOTS, MEMBERS, ALWAYS,
             VolumeNamed(&body.name).mirroring(Mirrored::Outcome);
-        SweepVolume(volume::SweepVolume) = 75 => FIRST, LEADER, ALWAYS, NoDataset;
-        WantSize(volume::WantSize) = 76 as body => level::VOLUME_TRASH, AND_HOSTS, ALWAYS, VolumeNamed(&body.name);
-        FlattenVolume(volume::FlattenVolume) = 77 as body => level::FLATTEN, AND_HOSTS, ALWAYS, VolumeNamed(&body.name);
-        NoteHeldBytes(volume::NoteHeldBytes) = 78 => level::TENANTS, GATEWAY, ALWAYS, NoDataset;
-        NoteFormat(volume::NoteFormat) = 79 as body => level::PROVISIONING, GATEWAY, ALWAYS, Volume(body.volume());
-        NoteClaim(volume::NoteClaim) = 162 as body => level::PORTABLE_CLAIMS, GATEWAY, ALWAYS, Volume(body.volume());
-        RequestSnapshots(snapshot_request::RequestSnapshots) = 160 as body => level::SITES,
+        SweepVolume(volume::SweepVolume) = 75 => Home::Volumes, FIRST, LEADER, ALWAYS, NoDataset;
+        WantSize(volume::WantSize) = 76 as body => Home::Volumes, level::VOLUME_TRASH, AND_HOSTS, ALWAYS, VolumeNamed(&body.name);
+        FlattenVolume(volume::FlattenVolume) = 77 as body => Home::Volumes, level::FLATTEN, AND_HOSTS, ALWAYS, VolumeNamed(&body.name);
+        NoteHeldBytes(volume::NoteHeldBytes) = 78 => Home::Volumes, level::TENANTS, GATEWAY, ALWAYS, NoDataset;
+        NoteFormat(volume::NoteFormat) = 79 as body => Home::Volumes, level::PROVISIONING, GATEWAY, ALWAYS, Volume(body.volume());
+        NoteClaim(volume::NoteClaim) = 162 as body => Home::Volumes, level::PORTABLE_CLAIMS, GATEWAY, ALWAYS, Volume(body.volume());
+        RequestSnapshots(snapshot_request::RequestSnapshots) = 160 as body => Home::Volumes, level::SITES,
             if matches!(body.step, Some(RequestStep::Confirm(_))) { AND_HOSTS } else { GATEWAY }, ALWAYS,
             if matches!(body.step, Some(RequestStep::Name(_))) { Changes::Volumes(&body.volumes) } else { NoDataset };
-        SetVolumeGroup(snapshot_request::SetVolumeGroup) = 161 as body => level::SITES, GATEWAY, ALWAYS,
+        SetVolumeGroup(snapshot_request::SetVolumeGroup) = 161 as body => Home::Volumes, level::SITES, GATEWAY, ALWAYS,
             Changes::Group(body);
         // The second site.
         ChangeSite(Box<site::change::ChangeSite>) = 170 as body
@@ -222,40 +223,40 @@ operations! {
         ChangeRemote(Box<remote::change::ChangeRemote>) = 180 as body
             => CommandRule::of_inner(&body.change, remote::change::RemoteChange::rule, level::REMOTES);
         // Exports.
-        CreateExport(export::CreateExport) = 140 => level::EXPORTS, GATEWAY, ALWAYS, NoDataset;
-        DeleteExport(export::NamedExport) = 141 => level::EXPORTS, GATEWAY, ALWAYS, NoDataset;
-        CloseExports(export::CloseExports) = 142 => level::EXPORTS, AND_HOSTS, ALWAYS, NoDataset;
-        MoveExport(export::MoveExport) = 143 => level::EXPORTS, GATEWAY, ALWAYS, NoDataset;
+        CreateExport(export::CreateExport) = 140 => Home::Dataset, level::EXPORTS, GATEWAY, ALWAYS, NoDataset;
+        DeleteExport(export::NamedExport) = 141 => Home::Dataset, level::EXPORTS, GATEWAY, ALWAYS, NoDataset;
+        CloseExports(export::CloseExports) = 142 => Home::Dataset, level::EXPORTS, AND_HOSTS, ALWAYS, NoDataset;
+        MoveExport(export::MoveExport) = 143 => Home::Volumes, level::EXPORTS, GATEWAY, ALWAYS, NoDataset;
         // Tenants and their ledger.
-        SuspendAccount(tenant::SuspendAccount) = 190 as body => level::TENANT_LIMITS, GATEWAY, ALWAYS,
+        SuspendAccount(tenant::SuspendAccount) = 190 as body => Home::Root, level::TENANT_LIMITS, GATEWAY, ALWAYS,
             Accounts.mirroring(Mirrored::AccountQuota(&body.account));
-        AddTraffic(ledger::AddTraffic) = 191 => level::LEDGER, GATEWAY, GROWS, NoDataset;
-        AddStorage(ledger::AddStorage) = 192 => level::LEDGER, LEADER, GROWS, NoDataset;
-        CloseHour(ledger::NamedHour) = 193 => level::LEDGER, GATEWAY, ALWAYS, NoDataset;
-        DropHour(ledger::NamedHour) = 194 => level::LEDGER, GATEWAY, ALWAYS, NoDataset;
+        AddTraffic(ledger::AddTraffic) = 191 => Home::Root, level::LEDGER, GATEWAY, GROWS, NoDataset;
+        AddStorage(ledger::AddStorage) = 192 => Home::Root, level::LEDGER, LEADER, GROWS, NoDataset;
+        CloseHour(ledger::NamedHour) = 193 => Home::Root, level::LEDGER, GATEWAY, ALWAYS, NoDataset;
+        DropHour(ledger::NamedHour) = 194 => Home::Root, level::LEDGER, GATEWAY, ALWAYS, NoDataset;
 
         // Clients of NFS version 4.
-        RegisterNfsClient(nfs::NfsClientRow) = 200 as body => body.level(), GATEWAY, ALWAYS, NoDataset;
-        BeginNfsSession(nfs::BeginNfsSession) = 201 as body => body.level(), GATEWAY, ALWAYS, NoDataset;
-        EndNfsClient(nfs::NamedNfsClient) = 202 => level::NFS4, GATEWAY, ALWAYS, NoDataset;
-        ExpireNfsLocks(nfs::NamedNfsClient) = 203 => level::NFS4, LEADER, ALWAYS, NoDataset;
-        RecountNfsLocks(nfs::RecountNfsLocks) = 204 => level::NFS4, LEADER, ALWAYS, NoDataset;
-        RecordNfsOpens(nfs_opens::RecordNfsOpens) = 205 => level::NFS_OPENS, GATEWAY, ALWAYS, NoDataset;
-        SettleNfsClient(nfs::NfsCaller) = 206 => level::NFS_OPENS, LEADER, ALWAYS, NoDataset;
-        ForgetNfsOpens(nfs_opens::ForgetNfsOpens) = 207 => level::NFS_OPENS, LEADER, ALWAYS, NoDataset;
+        RegisterNfsClient(nfs::NfsClientRow) = 200 as body => Home::Root, body.level(), GATEWAY, ALWAYS, NoDataset;
+        BeginNfsSession(nfs::BeginNfsSession) = 201 as body => Home::Root, body.level(), GATEWAY, ALWAYS, NoDataset;
+        EndNfsClient(nfs::NamedNfsClient) = 202 => Home::Root, level::NFS4, GATEWAY, ALWAYS, NoDataset;
+        ExpireNfsLocks(nfs::NamedNfsClient) = 203 => Home::Group, level::NFS4, LEADER, ALWAYS, NoDataset;
+        RecountNfsLocks(nfs::RecountNfsLocks) = 204 => Home::Group, level::NFS4, LEADER, ALWAYS, NoDataset;
+        RecordNfsOpens(nfs_opens::RecordNfsOpens) = 205 => Home::Group, level::NFS_OPENS, GATEWAY, ALWAYS, NoDataset;
+        SettleNfsClient(nfs::NfsCaller) = 206 => Home::Group, level::NFS_OPENS, LEADER, ALWAYS, NoDataset;
+        ForgetNfsOpens(nfs_opens::ForgetNfsOpens) = 207 => Home::Group, level::NFS_OPENS, LEADER, ALWAYS, NoDataset;
 
         // Trees.
         ChangeTree(change::ChangeTree) = 80 as body
-            => body.level(), MOUNTS, body.change.as_ref().is_some_and(Change::grows),
+            => Home::Partition, body.level(), MOUNTS, body.change.as_ref().is_some_and(Change::grows),
             changes_of_tree(body);
         ManageTree(change::ManageTree) = 81 as body
-            => body.action.as_ref().map_or(level::TREES, Action::level), MOUNTS, ALWAYS, effects_of_managing(body);
+            => Home::Partition, body.action.as_ref().map_or(level::TREES, Action::level), MOUNTS, ALWAYS, effects_of_managing(body);
         ChangePath(ChangePath) = 84 as body
-            => body.level(), GATEWAY, matches!(body.change, Some(PathChange::MakeDirectories(_))), Bucket(body.bucket());
-        MaintainTree(change::MaintainTree) = 82 => level::TREES, LEADER, ALWAYS, NoDataset;
+            => Home::Partition, body.level(), GATEWAY, matches!(body.change, Some(PathChange::MakeDirectories(_))), Bucket(body.bucket());
+        MaintainTree(change::MaintainTree) = 82 => Home::Partition, level::TREES, LEADER, ALWAYS, NoDataset;
         // A mount has already acknowledged these changes to applications, so they are accepted even if the metadata's
         // disk is full. A full disk ends the delegations instead.
-        ApplyQueued(ApplyQueued) = 83 as body => level::WRITE_BACK, MOUNTS, ALWAYS, Bucket(body.bucket());
+        ApplyQueued(ApplyQueued) = 83 as body => Home::Partition, level::WRITE_BACK, MOUNTS, ALWAYS, Bucket(body.bucket());
     }
 }
 
@@ -351,6 +352,7 @@ operations! {
 
 fn level_of_bucket(body: &meta::CreateBucket) -> u64 {
     match body.kind() {
+        _ if body.takes_any_partition => level::VOLUMES_APART,
         _ if body.real_name.is_some() => level::DRILL_NAMES,
         _ if !body.settings.is_empty() => level_of_settings(&body.settings),
         BucketKind::Tree => level::TREES,

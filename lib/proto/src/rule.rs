@@ -2,11 +2,13 @@
 //! not compile.
 
 use crate::effects::{Changes, Effects};
+use crate::home::Home;
 use crate::roles::Roles;
 
-/// The properties of a command: its feature level, the roles that may send it, and its effects.
+/// The properties of a command: its home, its feature level, the roles that may send it, and its effects.
 #[derive(Clone, Copy, Debug)]
 pub struct CommandRule<'a> {
+    pub home: Home,
     /// The feature level since which the cluster knows it. Some of its fields may need a higher one.
     pub level: u64,
     /// The roles that may send it.
@@ -19,13 +21,13 @@ pub struct CommandRule<'a> {
 impl<'a> CommandRule<'a> {
     /// The rule of a command that carries one of another table. Apply refuses it if this release does not know that one.
     pub(crate) fn of_inner<T>(inner: &'a Option<T>, rule: fn(&'a T) -> CommandRule<'a>, level: u64) -> CommandRule<'a> {
-        inner.as_ref().map_or((level, GATEWAY, ALWAYS, Changes::NoDataset).into(), rule)
+        inner.as_ref().map_or((Home::Everywhere, level, GATEWAY, ALWAYS, Changes::NoDataset).into(), rule)
     }
 }
 
-impl<'a, E: Into<Effects<'a>>> From<(u64, Roles, bool, E)> for CommandRule<'a> {
-    fn from((level, callers, grows, effects): (u64, Roles, bool, E)) -> CommandRule<'a> {
-        CommandRule { level, callers, grows, effects: effects.into() }
+impl<'a, E: Into<Effects<'a>>> From<(Home, u64, Roles, bool, E)> for CommandRule<'a> {
+    fn from((home, level, callers, grows, effects): (Home, u64, Roles, bool, E)) -> CommandRule<'a> {
+        CommandRule { home, level, callers, grows, effects: effects.into() }
     }
 }
 

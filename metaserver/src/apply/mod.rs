@@ -24,6 +24,7 @@ mod expanded_chunks;
 pub(crate) mod export_rows;
 mod exports;
 mod history;
+pub mod homes;
 pub(crate) mod imports;
 pub(crate) mod indexes;
 mod kms;
@@ -36,6 +37,7 @@ pub(crate) mod nfs_opens;
 mod object_edits;
 mod objects;
 pub(crate) mod operator_settings;
+mod partitions;
 pub mod recovery;
 mod references;
 pub(crate) mod remotes;
@@ -94,6 +96,7 @@ pub fn apply(txn: &mut Txn<'_>, command: &Command) -> Result<Outcome, StoreFault
         session: SessionId(command.session),
         level: 0,
     };
+    txn.take_accesses();
     store_clock(txn, command.clock_ms)?;
     let outcome = if command.session == 0 { attempt(txn, &env, command) } else { once(txn, &env, command) };
     match outcome {
@@ -293,6 +296,9 @@ fn dispatch(txn: &mut Txn<'_>, env: &Env, cluster: ClusterRow, body: &Body) -> A
         Body::RaiseLevel(body) => disks::raise_level(txn, env, body)?.into(),
         Body::DropShards(body) => disks::drop_shards(txn, body)?.into(),
         Body::ReleaseChunks(body) => chunks::release(txn, env, body)?.into(),
+        Body::CreateBucket(body) if body.takes_any_partition => {
+            buckets::create(txn, &Env { partition: partitions::for_bucket(txn, &cluster)?, ..*env }, body)?
+        }
         Body::CreateBucket(body) => buckets::create(txn, env, body)?,
         Body::DeleteBucket(body) => buckets::delete(txn, env, body)?.into(),
         Body::PutObject(body) => objects::put(txn, env, body)?.into(),

@@ -58,8 +58,9 @@ impl World {
     }
 
     fn run(&self, command: &Command) -> Outcome {
-        let mut txn = Txn::new(&self.store);
+        let mut txn = Txn::new(&self.store).checking_homes();
         let outcome = apply(&mut txn, command).expect("store is sound");
+        super::homes::check(&txn, command);
         let batch = txn.into_batch();
         self.assert_no_needless_tombstone(&batch);
         self.store.write(&batch).expect("write");

@@ -6,13 +6,14 @@ use std::collections::BTreeSet;
 
 use platform::injected::{InjectedBug, InjectedBugs};
 use proto::Encodable;
+use proto::home::RowHome;
 use proto::keys::{self, Counter};
 use types::ids::Partition;
 
 use super::changed_units::ChangedUnits;
 use super::counters::Counters;
 use crate::store::changes::{Change, Changes};
-use crate::store::{Batch, FrozenState, StoreFault};
+use crate::store::{Batch, FrozenState, StoreFault, Visit};
 
 /// The rows that a walk through a whole table has in memory.
 pub(super) const ROWS_AT_ONCE: usize = 256;
@@ -43,6 +44,16 @@ pub struct Txn<'a> {
     pub(super) released_rows: usize,
     /// The units of trees on which results have depended, if they are gathered.
     read_units: Option<RefCell<BTreeSet<u64>>>,
+    /// What the present command has used, if homes are checked.
+    accesses: Option<RefCell<BTreeSet<Access>>>,
+}
+
+/// A command's use of some rows.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct Access {
+    pub table: &'static str,
+    pub home: RowHome,
+    pub is_write: bool,
 }
 
 /// The state with the transaction's own changes, for code that reads it through a transaction of its own.
@@ -51,8 +62,18 @@ impl FrozenState for Txn<'_> {
         self.get_bytes(key)
     }
 
-    fn scan(&self, start: &[u8], end: Option<&[u8]>, visit: &mut crate::store::Visit<'_>) -> Result<(), StoreFault> {
-        self.changes.scan_over(start, end, visit, |visit| self.store.scan(start, end, visit))
+    fn scan(&self, start: &[u8], end: Option<&[u8]>, visit: &mut Visit<'_>) -> Result<(), StoreFault> {
+        let scan = |visit: &mut Visit<'_>| {
+            self.changes.scan_over(start, end, visit, |visit| self.store.scan(start, end, visit))
+        };
+        if self.accesses.is_none() {
+            return scan(visit);
+        }
+        self.note_access(start, None, false);
+        scan(&mut |key, value| {
+            self.note_access(key, Some(value), false);
+            visit(key, value)
+        })
     }
 }
 
@@ -67,6 +88,7 @@ impl<'a> Txn<'a> {
             counters: Counters::default(),
             released_rows: 0,
             read_units: None,
+            accesses: None,
         }
     }
 
@@ -82,6 +104,24 @@ impl<'a> Txn<'a> {
     /// Takes the units that were read so far, in ascending order.
     pub(crate) fn take_read_units(&self) -> Vec<u64> {
         self.read_units.iter().flat_map(RefCell::take).collect()
+    }
+
+    /// Records which rows each command uses, so that [`super::homes::check`] can judge it. That costs time, so a server does not.
+    pub fn checking_homes(self) -> Txn<'a> {
+        Txn { accesses: Some(RefCell::default()), ..self }
+    }
+
+    pub(super) fn take_accesses(&self) -> BTreeSet<Access> {
+        self.accesses.as_ref().map(RefCell::take).unwrap_or_default()
+    }
+
+    #[inline]
+    fn note_access(&self, key: &[u8], value: Option<&[u8]>, is_write: bool) {
+        if let Some(accesses) = &self.accesses {
+            // A key of no table is reported as one that no command may use.
+            let (table, home) = keys::table::home_of(key, value).unwrap_or(("an unknown table", RowHome::EachReplica));
+            accesses.borrow_mut().insert(Access { table, home, is_write });
+        }
     }
 
     /// Switches these injected bugs on.
@@ -106,10 +146,12 @@ impl<'a> Txn<'a> {
     }
 
     fn read(&self, key: &[u8]) -> Result<Option<Cow<'_, [u8]>>, StoreFault> {
-        match self.changes.get(key) {
-            Some(change) => Ok(change.value.as_deref().map(Cow::Borrowed)),
-            None => Ok(self.store.get(key)?.map(Cow::Owned)),
-        }
+        let value = match self.changes.get(key) {
+            Some(change) => change.value.as_deref().map(Cow::Borrowed),
+            None => self.store.get(key)?.map(Cow::Owned),
+        };
+        self.note_access(key, value.as_deref(), false);
+        Ok(value)
     }
 
     pub fn put<R: Row>(&mut self, key: Vec<u8>, row: &R) {
@@ -139,6 +181,7 @@ impl<'a> Txn<'a> {
     }
 
     fn change(&mut self, key: Vec<u8>, change: Change) {
+        self.note_access(&key, change.value.as_deref(), true);
         match &mut self.undo {
             Some(undo) => undo.push((key.clone(), self.changes.set(key, change))),
             None => _ = self.changes.set(key, change),

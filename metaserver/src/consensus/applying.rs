@@ -15,8 +15,8 @@ use super::local_rows::{applied_key, encode_applied};
 use super::replica::{Core, Replica, Waiter};
 use super::shared_changes::AppliedRun;
 use super::storage::SharedEntry;
-use crate::apply::apply;
 use crate::apply::txn::Txn;
+use crate::apply::{apply, homes};
 use crate::store::StoreFault;
 use crate::store::buffer::Fill;
 
@@ -86,6 +86,9 @@ impl Replica {
         let hash_round = core.hash_round;
         let bad_mark_count = self.bad_marks().count();
         let mut txn = Txn::new(&self.0.store).with_mistakes(self.0.platform.injected_bugs());
+        if self.0.platform.is_simulated() {
+            txn = txn.checking_homes();
+        }
         let mut follow_up = FollowUp::default();
         let mut last = &entries[0];
         for entry in entries {
@@ -140,6 +143,7 @@ impl Replica {
             self.0.bad_marks.borrow_mut().note(body);
         }
         let outcome = at_entry(entry.index, || apply(txn, command))?;
+        homes::check(txn, command);
         self.0
             .platform
             .charge(if matches!(command.body, Some(Body::ChangeTree(_))) { Work::TreeChange } else { Work::Apply }, 1);

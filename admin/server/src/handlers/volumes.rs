@@ -15,6 +15,7 @@ use client::meta::MetaClient;
 use client::volume::{self, CHUNK_LEN as VOLUME_CHUNK};
 use crypto::suite::Suite;
 use proto::ask;
+use proto::home::VOLUME_PARTITION;
 use proto::query::AskChunks;
 use proto::roles::Roles;
 use proto::rows::ChunkState;
@@ -101,13 +102,10 @@ impl Handle<CreateVolume> for AdminCall {
         } else {
             self.chosen_redundancy(&request.redundancy).await?
         };
-        // Volumes are spread over partitions, so that they need not all have one leader.
-        let partition = meta.platform().random().below(u64::from(cluster.partitions.max(1)));
         let cipher = match request.cipher.as_str() {
             "" => None,
             name => Some(name.parse::<Suite>().map_err(|error| ApiError::invalid(error.to_string()))?),
         };
-        let partition = Partition(partition as u16);
         let provisioning = self.provisioning(request.provisioning_request, request.trash).await?;
         let options = || volume::VolumeOptions {
             cipher,
@@ -116,7 +114,9 @@ impl Handle<CreateVolume> for AdminCall {
         };
         let size = in_sectors(request.size);
         let row = self
-            .making_room(&name, size, async || volume::create(meta, &name, size, policy, partition, options()).await)
+            .making_room(&name, size, async || {
+                volume::create(meta, &name, size, policy, VOLUME_PARTITION, options()).await
+            })
             .await?;
         Ok(self.describe_with_endpoint(&row))
     }

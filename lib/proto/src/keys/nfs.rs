@@ -6,7 +6,7 @@ use crate::nfs_opens::{KeptFileRow, NfsOpenKey};
 
 pub const CLIENTS: [u8; 2] = [table::NFS, 0];
 const HOLDERS: [u8; 2] = [table::NFS, 1];
-const ACCOUNTS: [u8; 2] = [table::NFS, 2];
+pub(super) const ACCOUNTS: [u8; 2] = [table::NFS, 2];
 pub const LOCKED_FILES: [u8; 2] = [table::NFS, 3];
 pub const LAST_HOLDER: [u8; 2] = [table::NFS, 4];
 pub const OPENS: [u8; 2] = [table::NFS, 5];

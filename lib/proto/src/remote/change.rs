@@ -13,6 +13,7 @@ use super::rows::{
 use super::tiering::{ChangeTier, RestoreObject, SetClassRemote, TierChange};
 use crate::effects::AddEffects;
 use crate::effects::Changes::{ByOwnRules, NoDataset};
+use crate::home::Home;
 use crate::level;
 use crate::meta::NewBody;
 use crate::rule::{ALWAYS, CommandRule, GATEWAY, GROWS, operations};
@@ -35,49 +36,49 @@ operations! {
     /// The commands about a remote. Those with a number of 20 or above are accepted only from the worker that holds the
     /// remote's lease.
     pub enum RemoteChange in change -> CommandRule<'_> {
-        Add(RemoteRow) = 1 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
-        SetAccess(RemoteAccess) = 2 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
+        Add(RemoteRow) = 1 => Home::Root, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
+        SetAccess(RemoteAccess) = 2 => Home::Root, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
         /// Removes the remote. Each command deletes one page of its rows.
-        Remove(Nothing) = 3 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
-        SetPlan(BackupPlan) = 4 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
+        Remove(Nothing) = 3 => Home::Root, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
+        SetPlan(BackupPlan) = 4 => Home::Root, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
         /// Releases the internal snapshots of one page of datasets. After the last page it ends the backup plan.
-        EndPlan(Nothing) = 5 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
+        EndPlan(Nothing) = 5 => Home::Dataset, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
         /// Answers the job's number.
-        AskJob(JobRow) = 6 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
+        AskJob(JobRow) = 6 => Home::Root, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
         /// Cancels all of the remote's jobs that have not ended.
-        Cancel(Nothing) = 7 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
+        Cancel(Nothing) = 7 => Home::Root, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
         /// Answers the lease's number.
-        TakeLease(TakeLease) = 8 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
-        SetClass(SetClassRemote) = 9 => level::TIERING, GATEWAY, ALWAYS, NoDataset;
-        RestoreObject(RestoreObject) = 10 => level::TIERING, GATEWAY, ALWAYS, NoDataset;
-        SetAddress(RemoteAddress) = 11 => level::REMOTE_OPTIONS, GATEWAY, ALWAYS, NoDataset;
+        TakeLease(TakeLease) = 8 => Home::Root, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
+        SetClass(SetClassRemote) = 9 => Home::Root, level::TIERING, GATEWAY, ALWAYS, NoDataset;
+        RestoreObject(RestoreObject) = 10 => Home::Partition, level::TIERING, GATEWAY, ALWAYS, NoDataset;
+        SetAddress(RemoteAddress) = 11 => Home::Root, level::REMOTE_OPTIONS, GATEWAY, ALWAYS, NoDataset;
         /// Forgets a page of the cold data in a remote that is gone for good, so that the remote can be removed.
-        GiveUpColdData(Nothing) = 12 => level::REMOTE_OPTIONS, GATEWAY, ALWAYS, NoDataset;
-        NoteContact(NoteContact) = 20 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
+        GiveUpColdData(Nothing) = 12 => Home::Dataset, level::REMOTE_OPTIONS, GATEWAY, ALWAYS, NoDataset;
+        NoteContact(NoteContact) = 20 => Home::Root, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
         /// Begins a job or says how far it is. Refused if it is cancelled.
-        Report(JobReport) = 21 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
-        EndJob(EndJob) = 22 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
+        Report(JobReport) = 21 => Home::Root, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
+        EndJob(EndJob) = 22 => Home::Root, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
         /// Begins a backup by taking snapshots of the given datasets at the same instant.
-        BeginBackup(BeginBackup) = 23 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
-        SaveCheckpoint(SaveCheckpoint) = 24 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
-        CommitBackup(CommitBackup) = 25 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
-        NoteWritten(ChainId) = 26 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
+        BeginBackup(BeginBackup) = 23 => Home::Dataset, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
+        SaveCheckpoint(SaveCheckpoint) = 24 => Home::Dataset, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
+        CommitBackup(CommitBackup) = 25 => Home::Dataset, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
+        NoteWritten(ChainId) = 26 => Home::Dataset, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
         /// Drops the dataset's internal snapshots, so that its next backup reads everything.
-        DropSnapshots(ChainId) = 27 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
-        DropChain(ChainId) = 28 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
-        Mark(PackMarks) = 29 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
-        Unmark(PackMarks) = 30 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
-        NoteFindings(NoteFindings) = 31 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
-        BeginRestore(BeginRestore) = 32 as body => level::REMOTES, GATEWAY, GROWS,
+        DropSnapshots(ChainId) = 27 => Home::Dataset, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
+        DropChain(ChainId) = 28 => Home::Dataset, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
+        Mark(PackMarks) = 29 => Home::Root, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
+        Unmark(PackMarks) = 30 => Home::Root, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
+        NoteFindings(NoteFindings) = 31 => Home::Root, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
+        BeginRestore(BeginRestore) = 32 as body => Home::Dataset, level::REMOTES, GATEWAY, GROWS,
             ByOwnRules.storing_key(&body.encryption);
-        RestoreRows(RestoreRows) = 33 => level::REMOTES, GATEWAY, GROWS, ByOwnRules;
-        FinishRestore(FinishRestore) = 34 => level::REMOTES, GATEWAY, ALWAYS, ByOwnRules;
+        RestoreRows(RestoreRows) = 33 => Home::Dataset, level::REMOTES, GATEWAY, GROWS, ByOwnRules;
+        FinishRestore(FinishRestore) = 34 => Home::Dataset, level::REMOTES, GATEWAY, ALWAYS, ByOwnRules;
         /// Deletes what a restore has written, if one is under way.
-        DiscardRestore(Nothing) = 35 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
+        DiscardRestore(Nothing) = 35 => Home::Dataset, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
         /// Gives up the backup that is under way.
-        DropPending(ChainId) = 36 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
+        DropPending(ChainId) = 36 => Home::Dataset, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
         /// Records why a rehearsal has failed, or with an empty text that it has succeeded.
-        NoteRehearsal[string String] = 39 => level::PROVEN_BACKUPS, GATEWAY, ALWAYS, NoDataset;
+        NoteRehearsal[string String] = 39 => Home::Root, level::PROVEN_BACKUPS, GATEWAY, ALWAYS, NoDataset;
         Replicate(ChangeStream) = 37 as body => CommandRule::of_inner(&body.change, StreamChange::rule, level::REMOTES);
         Tier(ChangeTier) = 38 as body => CommandRule::of_inner(&body.change, TierChange::rule, level::TIERING);
     }

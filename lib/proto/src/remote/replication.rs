@@ -5,6 +5,7 @@ use prost::{Enumeration, Message};
 
 use crate::effects::Changes::NoDataset;
 use crate::encryption::{ObjectEncryption, SseKind};
+use crate::home::Home;
 use crate::level;
 use crate::migration::IMPORTED_BELOW;
 use crate::rows::{ObjectRow, Pair};
@@ -166,17 +167,17 @@ operations! {
     }
 
     pub enum StreamChange in change -> CommandRule<'_> {
-        BeginRound(Nothing) = 1 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
-        Advance(Advance) = 2 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
-        NoteRetry(RetryRow) = 3 => level::REMOTES, GATEWAY, GROWS, NoDataset;
-        ClearRetry(RetryRow) = 4 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
+        BeginRound(Nothing) = 1 => Home::Partition, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
+        Advance(Advance) = 2 => Home::Partition, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
+        NoteRetry(RetryRow) = 3 => Home::Partition, level::REMOTES, GATEWAY, GROWS, NoDataset;
+        ClearRetry(RetryRow) = 4 => Home::Partition, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
         /// Sets [`StreamRow::retry_clock_ms`]; 0 = none.
-        ScheduleRetries[uint64 u64] = 5 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
-        NoteProblem[string String] = 6 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
+        ScheduleRetries[uint64 u64] = 5 => Home::Partition, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
+        NoteProblem[string String] = 6 => Home::Partition, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
         /// Drops the stream's internal snapshots, so that the next round scans all versions.
-        DropSnapshots(Nothing) = 7 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
+        DropSnapshots(Nothing) = 7 => Home::Partition, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
         /// Deletes a page of the rows of a stream that has ended.
-        Delete(Nothing) = 8 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
+        Delete(Nothing) = 8 => Home::Partition, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
     }
 }
 

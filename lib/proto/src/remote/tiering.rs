@@ -4,6 +4,7 @@ use prost::Message;
 use prost::bytes::Bytes;
 
 use crate::effects::Changes::NoDataset;
+use crate::home::Home;
 use crate::level;
 use crate::meta::NewBody;
 use crate::remote_place::RemotePlace;
@@ -122,21 +123,21 @@ operations! {
 
     pub enum TierChange in change -> CommandRule<'_> {
         /// Answers the attempt's name; 0 if the blob need not move any more.
-        BeginMove(TierEntry) = 1 => level::TIERING, GATEWAY, ALWAYS, NoDataset;
+        BeginMove(TierEntry) = 1 => Home::Partition, level::TIERING, GATEWAY, ALWAYS, NoDataset;
         /// All pieces of this name are in the remote.
-        CommitMove[uint64 u64] = 2 => level::TIERING, GATEWAY, ALWAYS, NoDataset;
+        CommitMove[uint64 u64] = 2 => Home::Partition, level::TIERING, GATEWAY, ALWAYS, NoDataset;
         /// Abandons the upload attempt with this name. With 0 it abandons one page of all attempts.
-        GiveUp[uint64 u64] = 3 => level::TIERING, GATEWAY, ALWAYS, NoDataset;
-        Fill(FillBlob) = 4 => level::TIERING, GATEWAY, ALWAYS, NoDataset;
+        GiveUp[uint64 u64] = 3 => Home::Group, level::TIERING, GATEWAY, ALWAYS, NoDataset;
+        Fill(FillBlob) = 4 => Home::Partition, level::TIERING, GATEWAY, ALWAYS, NoDataset;
         /// Does a page of the scan, the sweep and the expiry of local copies.
-        Maintain(Nothing) = 5 => level::TIERING, GATEWAY, ALWAYS, NoDataset;
+        Maintain(Nothing) = 5 => Home::Group, level::TIERING, GATEWAY, ALWAYS, NoDataset;
         /// Frees those of the listed names that no blob and no attempt has, and notes how far the inventory is.
-        FreeUnknown(FreedNames) = 6 => level::TIERING, GATEWAY, ALWAYS, NoDataset;
-        NoteDeleted(FreedNames) = 7 => level::TIERING, GATEWAY, ALWAYS, NoDataset;
-        NoteInventory(Nothing) = 8 => level::TIERING, GATEWAY, ALWAYS, NoDataset;
-        NoteProblem[string String] = 9 => level::TIERING, GATEWAY, ALWAYS, NoDataset;
+        FreeUnknown(FreedNames) = 6 => Home::Group, level::TIERING, GATEWAY, ALWAYS, NoDataset;
+        NoteDeleted(FreedNames) = 7 => Home::Group, level::TIERING, GATEWAY, ALWAYS, NoDataset;
+        NoteInventory(Nothing) = 8 => Home::Group, level::TIERING, GATEWAY, ALWAYS, NoDataset;
+        NoteProblem[string String] = 9 => Home::Group, level::TIERING, GATEWAY, ALWAYS, NoDataset;
         /// Ends the worker if no class and no blob is left. The [`TierRow`] keeps only the names that it has issued.
-        End(Nothing) = 10 => level::TIERING, GATEWAY, ALWAYS, NoDataset;
+        End(Nothing) = 10 => Home::Group, level::TIERING, GATEWAY, ALWAYS, NoDataset;
     }
 }
 

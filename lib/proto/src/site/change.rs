@@ -8,6 +8,7 @@ use super::rows::{Awaited, DrillRow, Goal, Increment, PeerRow, SiteSettings, Sna
 use crate::blob_name::BlobRange;
 use crate::effects::AddEffects;
 use crate::effects::Changes::{ByOwnRules, NoDataset};
+use crate::home::Home;
 use crate::level;
 use crate::meta::NewBody;
 use crate::root_key::RewrappedKmsKey;
@@ -23,46 +24,46 @@ operations! {
     /// The commands about the second site. Those that free space or change roles are accepted even when the metadata's
     /// disk is nearly full.
     pub enum SiteChange in change -> CommandRule<'_> {
-        IssueToken(IssueToken) = 1 => level::SITES, GATEWAY, ALWAYS, NoDataset;
-        Pair(Pair) = 2 => level::SITES, GATEWAY, ALWAYS, ByOwnRules;
-        Unpair(Nothing) = 3 => level::SITES, GATEWAY, ALWAYS, ByOwnRules;
-        Configure(SiteSettings) = 4 => level::SITES, GATEWAY, ALWAYS, NoDataset;
-        NotePeer(PeerRow) = 5 => level::SITES, GATEWAY, ALWAYS, NoDataset;
+        IssueToken(IssueToken) = 1 => Home::Root, level::SITES, GATEWAY, ALWAYS, NoDataset;
+        Pair(Pair) = 2 => Home::Root, level::SITES, GATEWAY, ALWAYS, ByOwnRules;
+        Unpair(Nothing) = 3 => Home::Root, level::SITES, GATEWAY, ALWAYS, ByOwnRules;
+        Configure(SiteSettings) = 4 => Home::Root, level::SITES, GATEWAY, ALWAYS, NoDataset;
+        NotePeer(PeerRow) = 5 => Home::Root, level::SITES, GATEWAY, ALWAYS, NoDataset;
         /// Registers one page of the cluster's buckets and volumes as datasets.
-        Register(Nothing) = 6 => level::SITES, GATEWAY, ALWAYS, ByOwnRules;
+        Register(Nothing) = 6 => Home::Dataset, level::SITES, GATEWAY, ALWAYS, ByOwnRules;
         /// Deletes a dataset's row, and what a standby has kept of it after the primary deleted it. It works by pages.
-        Forget(Named) = 7 => level::SITES, GATEWAY, ALWAYS, ByOwnRules;
+        Forget(Named) = 7 => Home::Dataset, level::SITES, GATEWAY, ALWAYS, ByOwnRules;
         /// Takes snapshots of one instant for the peer.
-        Offer(Offer) = 8 => level::SITES, GATEWAY, ALWAYS, ByOwnRules;
-        PinUserSnapshot(PinUserSnapshot) = 9 => level::SITES, GATEWAY, ALWAYS, ByOwnRules;
-        Release(Release) = 10 => level::SITES, GATEWAY, ALWAYS, ByOwnRules;
-        CreateCopy(CreateCopy) = 11 as body => level::SITES, GATEWAY, GROWS, ByOwnRules.storing_key(&body.encryption);
-        Receive(Receive) = 12 as body => level::SITES, GATEWAY,
+        Offer(Offer) = 8 => Home::Dataset, level::SITES, GATEWAY, ALWAYS, ByOwnRules;
+        PinUserSnapshot(PinUserSnapshot) = 9 => Home::Dataset, level::SITES, GATEWAY, ALWAYS, ByOwnRules;
+        Release(Release) = 10 => Home::Dataset, level::SITES, GATEWAY, ALWAYS, ByOwnRules;
+        CreateCopy(CreateCopy) = 11 as body => Home::Dataset, level::SITES, GATEWAY, GROWS, ByOwnRules.storing_key(&body.encryption);
+        Receive(Receive) = 12 as body => Home::Dataset, level::SITES, GATEWAY,
             matches!(body.step, Some(ReceiveStep::Page(_) | ReceiveStep::Begin(_))), ByOwnRules;
-        Commit(Commit) = 13 => level::SITES, GATEWAY, ALWAYS, ByOwnRules;
-        StoreKeys(StoreKeys) = 14 as body => level::SITES, GATEWAY, ALWAYS,
+        Commit(Commit) = 13 => Home::Dataset, level::SITES, GATEWAY, ALWAYS, ByOwnRules;
+        StoreKeys(StoreKeys) = 14 as body => Home::Root, level::SITES, GATEWAY, ALWAYS,
             ByOwnRules.using_root_key(body.keys.first().map(|key| &key.row.root[..]));
         /// Asks all mounts of a tree to flush their writes.
-        Flush(Named) = 15 => level::SITES, GATEWAY, ALWAYS, ByOwnRules;
-        Demote(Demote) = 16 => level::SITES, GATEWAY, ALWAYS, ByOwnRules;
-        Hear(Hear) = 17 => level::SITES, GATEWAY, ALWAYS, ByOwnRules;
-        Promote(Promote) = 18 => level::SITES, GATEWAY, ALWAYS, ByOwnRules;
-        Rejoin(Rejoin) = 19 => level::SITES, GATEWAY, ALWAYS, ByOwnRules;
+        Flush(Named) = 15 => Home::Dataset, level::SITES, GATEWAY, ALWAYS, ByOwnRules;
+        Demote(Demote) = 16 => Home::Dataset, level::SITES, GATEWAY, ALWAYS, ByOwnRules;
+        Hear(Hear) = 17 => Home::Dataset, level::SITES, GATEWAY, ALWAYS, ByOwnRules;
+        Promote(Promote) = 18 => Home::Dataset, level::SITES, GATEWAY, ALWAYS, ByOwnRules;
+        Rejoin(Rejoin) = 19 => Home::Dataset, level::SITES, GATEWAY, ALWAYS, ByOwnRules;
         /// Does a step of a role change.
-        Advance(Named) = 20 => level::SITES, GATEWAY, ALWAYS, ByOwnRules;
-        MeasureDiverged(MeasureDiverged) = 21 => level::SITES, GATEWAY, ALWAYS, ByOwnRules;
-        DiscardDiverged(NamedDiverged) = 22 => level::SITES, GATEWAY, ALWAYS, ByOwnRules;
-        Verify(Verify) = 23 => level::SITES, GATEWAY, ALWAYS, ByOwnRules;
-        BeginDrill(DrillRow) = 24 => level::SITES, GATEWAY, ALWAYS, NoDataset;
+        Advance(Named) = 20 => Home::Dataset, level::SITES, GATEWAY, ALWAYS, ByOwnRules;
+        MeasureDiverged(MeasureDiverged) = 21 => Home::Dataset, level::SITES, GATEWAY, ALWAYS, ByOwnRules;
+        DiscardDiverged(NamedDiverged) = 22 => Home::Dataset, level::SITES, GATEWAY, ALWAYS, ByOwnRules;
+        Verify(Verify) = 23 => Home::Dataset, level::SITES, GATEWAY, ALWAYS, ByOwnRules;
+        BeginDrill(DrillRow) = 24 => Home::Root, level::SITES, GATEWAY, ALWAYS, NoDataset;
         CloneForDrill(CloneForDrill) = 25 as body
-            => if body.with_hashed_names.is_empty() { level::SITES } else { level::DRILL_NAMES }, GATEWAY, GROWS,
+            => Home::Dataset, if body.with_hashed_names.is_empty() { level::SITES } else { level::DRILL_NAMES }, GATEWAY, GROWS,
             NoDataset;
         /// Deletes a page of the drill's clones, and ends it after the last.
-        EndDrill(Nothing) = 26 => level::SITES, GATEWAY, ALWAYS, NoDataset;
-        NoteAwaited(Awaited) = 27 => level::SITES, GATEWAY, ALWAYS, NoDataset;
-        ExpectHandover(ExpectHandover) = 28 => level::SITES, GATEWAY, ALWAYS, ByOwnRules;
+        EndDrill(Nothing) = 26 => Home::Dataset, level::SITES, GATEWAY, ALWAYS, NoDataset;
+        NoteAwaited(Awaited) = 27 => Home::Root, level::SITES, GATEWAY, ALWAYS, NoDataset;
+        ExpectHandover(ExpectHandover) = 28 => Home::Dataset, level::SITES, GATEWAY, ALWAYS, ByOwnRules;
         /// Makes a standby's next transfer fetch the objects that it has received without their bytes.
-        FetchUnreadable(Named) = 29 => level::PROVEN_MIRROR, GATEWAY, ALWAYS, ByOwnRules;
+        FetchUnreadable(Named) = 29 => Home::Dataset, level::PROVEN_MIRROR, GATEWAY, ALWAYS, ByOwnRules;
     }
 }
 

@@ -1,7 +1,9 @@
 //! Begins, finishes and discards the restore of one dataset.
 
 use proto::bucket::UsageRow;
+use proto::home::VOLUME_PARTITION;
 use proto::keys::{self, BlobHolder, table};
+use proto::level;
 use proto::outcome::Registered;
 use proto::refusal::Refusal;
 use proto::remote::archive::Manifest;
@@ -21,7 +23,7 @@ use crate::apply::context::{Applied, Env, refuse};
 use crate::apply::sites::{accounts, blobs, datasets};
 use crate::apply::tree_rows::TreeRows;
 use crate::apply::txn::Txn;
-use crate::apply::{buckets, settings, trees, volume_groups, volume_rows, volumes};
+use crate::apply::{buckets, partitions, settings, trees, volume_groups, volume_rows, volumes};
 
 /// The restore that is under way, which must be of this bucket or volume.
 pub(super) fn row(txn: &Txn<'_>, remote: RemoteId, local: u64) -> Applied<RestoreRow> {
@@ -42,7 +44,13 @@ pub(super) fn begin(
     let key = keys::remotes::of_remote(table::RESTORE, remote);
     let description = &body.manifest.description;
     discard(txn, env, remote)?;
-    let partition = Partition((crc64(description.name.as_bytes()) % u64::from(cluster.partitions)) as u16);
+    let partition = match description.kind() {
+        _ if env.level < level::VOLUMES_APART => {
+            Partition((crc64(description.name.as_bytes()) % u64::from(cluster.partitions)) as u16)
+        }
+        DatasetKind::Volume | DatasetKind::Accounts => VOLUME_PARTITION,
+        DatasetKind::Bucket | DatasetKind::Tree => partitions::for_bucket(txn, cluster)?,
+    };
     let env = &Env { partition, ..*env };
     let mut bucket = None;
     let local = match (description.kind(), &description.bucket) {

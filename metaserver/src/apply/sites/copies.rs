@@ -1,7 +1,7 @@
 //! The buckets and volumes of a standby: they are made, follow their description, and outlive their deletion in the trash.
 
-use proto::alias;
 use proto::bucket::UsageRow;
+use proto::home::VOLUME_PARTITION;
 use proto::keys::{self, BlobHolder, Counter};
 use proto::outcome::Progress;
 use proto::refusal::Refusal;
@@ -11,6 +11,7 @@ use proto::site::content::{BucketDescription, Description, VolumeDescription};
 use proto::site::rows::{ACCOUNTS, DatasetKind, DatasetRow, EPOCH_MAX, Moment, Properties, Role, Verification};
 use proto::trash::{GiveUpVolume, RestoreBucket, RestoreVolume, TrashVolume};
 use proto::volume::{RenameVolume, SnapshotRow, VolumeRow};
+use proto::{alias, level};
 use tree::mirror;
 use types::checksum::crc64;
 use types::ids::{DatasetId, Partition, Tick};
@@ -21,7 +22,9 @@ use super::{blobs, datasets, mirror_snapshots, properties};
 use crate::apply::account_quotas::Payer;
 use crate::apply::context::{Applied, Env, Stop, refuse};
 use crate::apply::txn::Txn;
-use crate::apply::{account_quotas, buckets, snapshots, trash, trashed_volumes, trees, volume_rows, volumes};
+use crate::apply::{
+    account_quotas, buckets, partitions, snapshots, trash, trashed_volumes, trees, volume_rows, volumes,
+};
 
 /// Users' snapshots that one command deletes.
 const DELETIONS_MAX: usize = 16;
@@ -33,14 +36,17 @@ pub(super) fn create(txn: &mut Txn<'_>, env: &Env, cluster: &ClusterRow, body: &
         return refuse(Refusal::SiteState, "the dataset exists, or its id or epoch is not possible");
     }
     let Description { kind, bucket, volume, .. } = &body.description;
-    let in_partition =
-        |number: u64| Env { partition: Partition((number % u64::from(cluster.partitions)) as u16), ..*env };
+    let are_apart = env.level >= level::VOLUMES_APART;
+    let by_number = |number: u64| Partition((number % u64::from(cluster.partitions)) as u16);
     let local = match (body.description.kind(), bucket, volume) {
         (DatasetKind::Bucket | DatasetKind::Tree, Some(bucket), _) => {
-            create_bucket(txn, &in_partition(bucket.partition.into()), body, bucket)?
+            let usual = by_number(bucket.partition.into());
+            let partition = if are_apart { partitions::for_copy(txn, usual, cluster)? } else { usual };
+            create_bucket(txn, &Env { partition, ..*env }, body, bucket)?
         }
         (DatasetKind::Volume, _, Some(volume)) => {
-            create_volume(txn, &in_partition(body.dataset), cluster, body, volume)?
+            let partition = if are_apart { VOLUME_PARTITION } else { by_number(body.dataset) };
+            create_volume(txn, &Env { partition, ..*env }, cluster, body, volume)?
         }
         _ => return refuse(Refusal::Malformed, "the dataset is of an unknown kind"),
     };

@@ -96,9 +96,10 @@ impl StateMachine {
     }
 
     fn run(&self, command: Command) -> Outcome {
-        let mut txn = Txn::new(&self.store);
+        let mut txn = Txn::new(&self.store).checking_homes();
         let command = Command { now_ms: self.now_ms, clock_ms: self.clock_ms, ..command };
         let outcome = apply(&mut txn, &command).expect("rows can be read");
+        metaserver::apply::homes::check(&txn, &command);
         self.store.write(&txn.into_batch()).expect("a map takes everything");
         outcome
     }

@@ -1,0 +1,97 @@
+//! Checks that a command has used only rows that its home has (docs/decisions/homes.md). The simulator checks every command that
+//! it applies.
+
+use std::collections::BTreeSet;
+
+use proto::home::{Home, RowHome};
+use proto::operations::{Body, Command};
+use proto::remote::change::RemoteChange;
+use types::ids::Partition;
+
+use super::partitions;
+use super::txn::{Access, Txn};
+
+/// Judges the command that `txn` has applied last. It does nothing unless that is [`Txn::checking_homes`].
+///
+/// # Panics
+/// If the command has left its home.
+pub fn check(txn: &Txn<'_>, command: &Command) {
+    let accesses = txn.take_accesses();
+    let Some(body) = command.body.as_ref().filter(|_| !accesses.is_empty()) else { return };
+    let home = body.rule().home;
+    let name = full_name(body);
+    let has_volumes = |partition| partitions::has_volumes(txn, partition).unwrap_or(true);
+    if std::env::var_os("BIXI_HOMES").is_some() {
+        let parts: BTreeSet<Partition> = accesses.iter().filter_map(partition_of).collect();
+        let named = parts.iter().all(|p| u32::from(p.0) == command.partition);
+        let mut lines = vec![format!("{name} {home:?} RAN named={named}")];
+        let mut left = accesses.clone();
+        while let Some(s) = stray(home, &left, &has_volumes) {
+            let kind = match s.home {
+                RowHome::Partition(_) => "Partition".to_owned(),
+                o => format!("{o:?}"),
+            };
+            lines.push(format!("{name} {home:?} {} {kind} {}", s.table, if s.is_write { "W" } else { "r" }));
+            left.remove(&s);
+        }
+        thread_local!(static SEEN: std::cell::RefCell<BTreeSet<String>> = Default::default());
+        for line in lines {
+            if SEEN.with_borrow_mut(|seen| seen.insert(line.clone())) {
+                use std::io::Write;
+                let mut file = std::fs::OpenOptions::new().append(true).create(true).open("/tmp/homes.log").unwrap();
+                file.write_all(format!("{line}\n").as_bytes()).unwrap();
+            }
+        }
+        return;
+    }
+    if let Some(Access { table, home: of_row, is_write }) = stray(home, &accesses, &has_volumes) {
+        let verb = if is_write { "changes" } else { "reads" };
+        panic!("{name} leaves its home, {home:?}: it {verb} a row of {table}, whose home is {of_row:?}");
+    }
+}
+
+/// The first access that `home` does not allow.
+fn stray(home: Home, accesses: &BTreeSet<Access>, has_volumes: &dyn Fn(Partition) -> bool) -> Option<Access> {
+    let written = accesses.iter().filter(|access| access.is_write);
+    let own = written.chain(accesses).find_map(partition_of);
+    let home = match home {
+        Home::Dataset if own.is_none_or(has_volumes) => Home::Volumes,
+        Home::Dataset => Home::Partition,
+        other => other,
+    };
+    let is_root = matches!(home, Home::Root | Home::Volumes | Home::Everywhere);
+    let is_allowed = |access: &&Access| match access.home {
+        RowHome::EachReplica => false,
+        RowHome::EachGroup => true,
+        RowHome::RootWithCopies => is_root || !access.is_write,
+        RowHome::RootAlone => is_root,
+        RowHome::Partition(partition) => match home {
+            Home::Root => false,
+            Home::Partition | Home::Dataset => partition.is_none() || partition == own,
+            Home::Volumes => partition.is_none_or(has_volumes),
+            Home::Group | Home::Everywhere => true,
+        },
+    };
+    accesses.iter().find(|access| !is_allowed(access)).copied()
+}
+
+fn partition_of(access: &Access) -> Option<Partition> {
+    if let RowHome::Partition(partition) = access.home { partition } else { None }
+}
+
+/// The name of a command, after those of the commands that carry it.
+fn full_name(body: &Body) -> String {
+    let inner = match body {
+        Body::ChangeSite(body) => [body.change.as_ref().map(|change| change.name()), None],
+        Body::ChangeRemote(body) => {
+            let innermost = match &body.change {
+                Some(RemoteChange::Replicate(stream)) => stream.change.as_ref().map(|change| change.name()),
+                Some(RemoteChange::Tier(tier)) => tier.change.as_ref().map(|change| change.name()),
+                _ => None,
+            };
+            [body.change.as_ref().map(|change| change.name()), innermost]
+        }
+        _ => [None, None],
+    };
+    Vec::from_iter([body.name()].into_iter().chain(inner.into_iter().flatten())).join(".")
+}
