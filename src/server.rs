@@ -181,10 +181,7 @@ async fn start_gateways(
     let first = ClientStack { meta: meta.clone(), chunks: layer.clone(), objects: objects.clone() };
     let handlers = reactors::spread_handler(meta.peers(), reactors, &storage.service, &storage.chunk_handler()).await?;
     let others = first.spread(&node.naming.stores, &handlers).await?;
-    match others.last() {
-        Some(last) => last.send(|stack| stack.chunks.spawn_executor(&stack.meta)),
-        None => layer.spawn_executor(meta),
-    }
+    gateways::executor::spawn_executor(&first, &others, memory::shares().jobs).await?;
     let usage_reports = gateways::meter_accounts(meta, reactors);
     let system_tls = gateways::system_tls();
     let cold = ColdService::start(&objects, &others, &node.naming.stores, system_tls.clone(), cache).await?;

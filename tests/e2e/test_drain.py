@@ -436,3 +436,23 @@ def test_durability_goes_by_the_map_as_it_is(server):
     for word in ("many", "-3", "100", "nan"):
         assert server.command("durability", f"--disk-failures-percent={word}").returncode == 2, word
     assert server.command("durability", "--repair-mib-per-s=0").returncode == 2
+
+
+@pytest.mark.long
+def test_a_drain_whose_moves_run_on_several_reactors_keeps_every_object(tmp_path):
+    server = Server(tmp_path, dirs=7, extra=("--redundancy", "ec:4+2", "--threads", "4"))
+    server.start()
+    try:
+        server.client().create_bucket(Bucket="bucket")
+        load = Load(server)
+        try:
+            load.more(60)
+        finally:
+            load.end()
+        disk = disk_in(server, server.dirs[4])
+        waited = server.command("disk", "drain", disk, "--wait")
+        assert waited.returncode == 0, waited.stderr
+        assert disks(server)[disk]["shards"] == 0
+        check(server, load.acked)
+    finally:
+        server.stop()

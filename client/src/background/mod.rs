@@ -6,7 +6,7 @@
 //! metaserver deletes. A transcode (`transcode`) does the same with all shards of a chunk, and so does a compression (`compress`).
 //! A compaction (`compact`) moves the live bytes out of a chunk. These three read it as `content`. Bytes that no shard has become `holes`.
 //! Bytes flow as fast as the stores admit them (`pieces`) and the network
-//! carries them (`window`).
+//! carries them (`window`). On a machine with many reactors, moves also run on others than the executor's (`runner`).
 
 mod compact;
 mod compress;
@@ -15,6 +15,7 @@ mod holes;
 mod losses;
 mod pieces;
 mod rebuild;
+pub mod runner;
 mod sources;
 mod targets;
 mod transcode;
@@ -25,6 +26,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use platform::clock::Instant;
+use platform::reactor::remote::Remote;
 use platform::worker::{Next, Problem, StepResult, Worker};
 use proto::background::{Rank, job_memory};
 use proto::damage::OnLoss;
@@ -38,6 +40,8 @@ use self::compact::Compactor;
 use self::compress::CompressError;
 use self::holes::Holes;
 use self::pieces::{Pacing, Pieces};
+use self::runner::{Runner, Runners};
+use self::window::Window;
 use crate::chunk::parity::Parity;
 use crate::chunk::shards::Shards;
 use crate::chunk::writer::ChunkWriter;
@@ -52,22 +56,24 @@ const UNRENEWED_YIELDS_FOR: Duration = Duration::from_secs(35);
 const RELEASE_AFTER: Duration = Duration::from_secs(3);
 /// Until then it asks this often, because the next job may only wait for the room that the last one has freed.
 const ROOM_PAUSE: Duration = Duration::from_millis(200);
-/// The most memory that an executor takes for its jobs.
-pub const MEMORY_BYTES_MAX: u64 = 1 << 30;
+/// The memory that an executor takes for its jobs, unless its machine is very small or large.
+pub const MEMORY_BYTES: u64 = 1 << 30;
 
-/// Starts the executor as a worker of a process whose memory is not limited.
+/// Starts the executor as a worker, with the same memory on every machine.
 pub fn start(meta: &MetaClient, shards: Shards) {
-    start_within(meta, shards, MEMORY_BYTES_MAX);
+    start_within(meta, shards, MEMORY_BYTES, Vec::new());
 }
 
-/// Starts an executor whose jobs together hold at most `memory_bytes`. A job that needs more runs alone.
-pub fn start_within(meta: &MetaClient, shards: Shards, memory_bytes: u64) {
+/// Starts an executor whose jobs together hold at most `memory_bytes`. A job that needs more runs alone. The executor
+/// shares its moves with the `runners`, which are on other reactors.
+pub fn start_within(meta: &MetaClient, shards: Shards, memory_bytes: u64, runners: Vec<Remote<Runner>>) {
     let shards = shards.in_background();
     let writer = ChunkWriter::from_reserve(meta.clone(), shards.clone());
     follow_policy(meta, writer.clone());
     let executor = Executor {
         meta: meta.clone(),
-        pacing: Rc::new(Pacing::new(meta.peers().clone(), shards)),
+        pacing: Rc::new(Pacing::new(meta.peers().clone(), shards, Window::default())),
+        runners: Runners::new(runners),
         memory_bytes,
         writer,
         jobs: Vec::new(),
@@ -85,6 +91,7 @@ pub fn start_within(meta: &MetaClient, shards: Shards, memory_bytes: u64) {
 struct Executor {
     meta: MetaClient,
     pacing: Rc<Pacing>,
+    runners: Runners,
     memory_bytes: u64,
     writer: ChunkWriter,
     /// The jobs that are not reported yet, the oldest first.
@@ -100,7 +107,10 @@ struct Executor {
 }
 
 struct StartedJob {
+    /// For a job of a runner, they only hold the progress that it has reported.
     pieces: Pieces,
+    /// The index of its runner. None on the executor's own reactor.
+    runner: Option<usize>,
     /// None for a compaction.
     move_id: Option<u64>,
     memory_bytes: u64,
@@ -140,7 +150,9 @@ impl Worker for Executor {
         let mut first =
             leased.map_err(|error| Problem::new("no job could be leased", error, IDLE).without_backoff())?;
         self.is_parallel = first.is_parallel;
-        self.pacing.repair_share.set(first.repair_share);
+        if self.pacing.repair_share.replace(first.repair_share) != first.repair_share {
+            self.runners.set_repair_share(first.repair_share);
+        }
         let more = std::mem::take(&mut first.more);
         for job in std::iter::once(*first).chain(more) {
             self.start_job(job);
@@ -230,8 +242,12 @@ impl Executor {
             steps: Cell::default(),
             yields_to_clients: Cell::default(),
         };
+        // Compactions stay here, where they fill the open chunks of one writer. So do the jobs of an older leader, which come one by one.
+        let may_leave = pending.is_some() && self.is_parallel;
+        let running = self.jobs.iter().filter(|job| job.outcome.get().is_none()).map(|job| job.runner);
         let job = Rc::new(StartedJob {
             pieces,
+            runner: if may_leave { self.runners.least_busy(running) } else { None },
             move_id: pending.map(|pending| pending.id),
             memory_bytes: job_memory(&entry.row, pending.map_or(0, |pending| pending.shards.len()), target_redundancy),
             outcome: Cell::default(),
@@ -240,11 +256,15 @@ impl Executor {
         let meta = self.meta.clone();
         let writer = self.writer.clone();
         let one_ended = Rc::clone(&self.one_ended);
+        let runner = job.runner.map(|index| self.runners.get(index));
         self.meta.platform().tasks().spawn(async move {
             let pieces = &job.pieces;
-            let outcome = match &entry.row.pending_move {
-                Some(pending) => execute_move(&meta, pieces, writer.parity(), &entry.row, pending, on_loss).await,
-                None => compact(&Compactor { meta, writer, pieces, may_pad }, &entry, &live).await,
+            let outcome = match (&entry.row.pending_move, runner) {
+                (Some(pending), Some(runner)) => runner::execute_on(&runner, &job, &entry.row, pending, on_loss).await,
+                (Some(pending), None) => {
+                    execute_move(&meta, pieces, writer.parity(), &entry.row, pending, on_loss).await
+                }
+                (None, _) => compact(&Compactor { meta, writer, pieces, may_pad }, &entry, &live).await,
             };
             job.outcome.set(Some(outcome));
             one_ended.notify_one();

@@ -31,7 +31,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// Beside clients, a routine job pauses this many times as long as it has computed, and so takes a tenth of a core.
 const COMPUTE_PAUSE: u32 = 9;
 
-/// What all jobs of an executor share.
+/// What the jobs of an executor on one reactor share.
 pub(super) struct Pacing {
     pub peers: Peers,
     pub shards: Shards,
@@ -40,19 +40,19 @@ pub(super) struct Pacing {
     /// A job has paused for an older store since the last report to the leader.
     pub has_paused: Cell<bool>,
     window: Window,
-    /// Held while a job compresses or decompresses, so that jobs take one core at most.
+    /// Held while a job compresses or decompresses, so that the jobs of a reactor take one core at most.
     processor: Mutex<()>,
     older_stores: RefCell<BTreeMap<u64, Rc<Mutex<()>>>>,
 }
 
 impl Pacing {
-    pub(super) fn new(peers: Peers, shards: Shards) -> Pacing {
+    pub(super) fn new(peers: Peers, shards: Shards, window: Window) -> Pacing {
         Pacing {
             peers,
             shards,
             repair_share: Cell::default(),
             has_paused: Cell::default(),
-            window: Window::default(),
+            window,
             processor: Mutex::default(),
             older_stores: RefCell::default(),
         }

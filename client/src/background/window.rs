@@ -1,4 +1,4 @@
-//! Limits the pieces that an executor has on the network.
+//! Limits the pieces that one reactor of an executor has on the network.
 //!
 //! The limit follows the delay of small calls that share the pieces' connections, as in LEDBAT (RFC 6817). Without it,
 //! disks that are faster than the link would fill its queue, and a piece that is urgent would wait behind all others.
@@ -16,6 +16,7 @@ const DELAY_MAX: Duration = Duration::from_millis(50);
 pub(super) struct Window {
     permits: Semaphore,
     size: Cell<usize>,
+    size_min: usize,
     /// The longest delay since a piece last ended, if any was measured.
     delay: Cell<Option<Duration>>,
 }
@@ -28,11 +29,15 @@ pub(super) struct WindowPermit<'a> {
 
 impl Default for Window {
     fn default() -> Window {
-        Window { permits: Semaphore::new(PIECES_MIN), size: Cell::new(PIECES_MIN), delay: Cell::default() }
+        Window::at_least(PIECES_MIN)
     }
 }
 
 impl Window {
+    pub(super) fn at_least(size_min: usize) -> Window {
+        Window { permits: Semaphore::new(size_min), size: Cell::new(size_min), size_min, delay: Cell::default() }
+    }
+
     pub(super) fn note_delay(&self, delay: Duration) {
         self.delay.update(|longest| longest.max(Some(delay)));
     }
@@ -44,9 +49,9 @@ impl Window {
 
 impl Drop for WindowPermit<'_> {
     fn drop(&mut self) {
-        let Window { permits, size, delay } = self.window;
+        let Window { permits, size, size_min, delay } = self.window;
         let Some(delay) = delay.take() else { return };
-        if delay > DELAY_MAX && size.get() > PIECES_MIN {
+        if delay > DELAY_MAX && size.get() > *size_min {
             self.permit.take().into_iter().for_each(SemaphorePermit::forget);
             size.update(|size| size - 1);
         } else if delay <= DELAY_MAX && permits.available_permits() == 0 && size.get() < PIECES_MAX {

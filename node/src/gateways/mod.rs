@@ -5,6 +5,7 @@ pub mod credentials;
 pub mod drill_port;
 pub mod event_delivery;
 pub mod event_sink;
+pub mod executor;
 pub mod reactors;
 pub mod second_site;
 pub mod tree_restore;
@@ -67,9 +68,9 @@ impl ChunkLayer {
         ChunkLayer { shards, writer, reader }
     }
 
-    /// Runs the background executor beside a chunkserver.
+    /// Runs the background executor on this reactor alone, with memory that does not depend on the machine.
     pub fn spawn_executor(&self, meta: &MetaClient) {
-        background::start_within(meta, self.shards.clone(), memory::shares().jobs);
+        background::start(meta, self.shards.clone());
     }
 }
 

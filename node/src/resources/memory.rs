@@ -39,7 +39,7 @@ pub fn shares() -> Shares {
         bodies: (limit / 4).clamp(16 * MIB, 2048 * MIB),
         connections: usize::try_from((limit / 8 / CONNECTION).max(64)).unwrap_or(usize::MAX),
         calls: (limit / 8).clamp(16 * MIB, 256 * MIB) as usize,
-        jobs: (limit / 16).min(client::background::MEMORY_BYTES_MAX),
+        jobs: (limit / 16).min(client::background::MEMORY_BYTES),
         tables: (limit / 128).clamp(MIB, 16 * MIB) as usize,
         memtable: (limit / 128).min(48 * MIB),
         state_cache: usize::try_from((limit / 8).clamp(16 * MIB, 4096 * MIB)).unwrap_or(usize::MAX),

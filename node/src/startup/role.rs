@@ -16,6 +16,7 @@ use crate::gateways::ChunkLayer;
 use crate::membership::disks::{Directories, DirectoryContext, chunk_handler};
 use crate::membership::heartbeat::Heartbeat;
 use crate::membership::supervisor::{FeatureLevelSync, Group, ReplicaSettings, ReplicaSpec, SupervisedReplica};
+use crate::resources::memory;
 use crate::stores::registration::{DiskLocation, RegisteredDisks};
 use crate::stores::{StoreSettings, Stores};
 use crate::{NodeError, port};
@@ -87,7 +88,7 @@ impl RoleProcess {
         directories.serve_all(&known).await;
         self.serve(listener, chunk_handler(&directories));
         platform.spawn_worker(Heartbeat::with_disks(meta.clone(), registered_disks, directories));
-        ChunkLayer::new(meta, 0).spawn_executor(meta);
+        client::background::start_within(meta, ChunkLayer::new(meta, 0).shards, memory::shares().jobs, Vec::new());
         Ok(service)
     }
 
