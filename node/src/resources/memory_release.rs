@@ -51,7 +51,7 @@ impl Worker for MemoryRelease {
         self.idle_periods = if requests < self.requests + IDLE_REQUESTS { self.idle_periods + 1 } else { 0 };
         self.requests = requests;
         if self.idle_periods >= IDLE_PERIODS && self.idle_periods % IDLE_PERIODS <= REPEATS {
-            self.reader.cache().shrink_to(IDLE_CACHE_BYTES);
+            self.reader.cache().shrink_to(IDLE_CACHE_BYTES).await;
             platform::buffer::release_pooled();
             self.reader.platform().blocking_pool().run(platform::allocator::release_freed).await;
         }
