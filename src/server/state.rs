@@ -11,7 +11,7 @@ use metaserver::store::rocks::database::Tuning;
 use metaserver::store::{MEMTABLE_BYTES_MIN, StateStore};
 use node::directories::identity::DataDir;
 use node::membership::supervisor::{OpenedState, ReplicaSettings, StateEngine};
-use node::resources::{descriptors, memory};
+use node::resources::{descriptors, memory, processor};
 use platform::Platform;
 
 /// Bytes that opening the state may take on the disk.
@@ -46,8 +46,12 @@ impl StateEngine for Rocks {
             // On a small file system a flush must fit into the directory's reserve.
             let disk_share = disk.space().map_or(0, |space| space.total / 128);
             let memtable_bytes = MEMTABLE_BYTES_MIN.max(memory::shares().memtable.min(disk_share) as usize);
-            let tuning =
-                Tuning { memtable_bytes, cache: self.cache.clone(), open_files_max: descriptors::state_files() };
+            let tuning = Tuning {
+                memtable_bytes,
+                cache: self.cache.clone(),
+                open_files_max: descriptors::state_files(),
+                compaction_threads: processor::compaction_threads(processor::cores()),
+            };
             // Opening blocks, and other replicas and stores are starting concurrently.
             let path = disk.path().to_owned();
             let first = tuning.clone();

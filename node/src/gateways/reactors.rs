@@ -3,7 +3,6 @@
 //! Reactor 0 is the thread that started the process. It runs the metadata replicas, accepts connections, serves the
 //! admin API and sends the disks' heartbeats.
 
-use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use chunkserver::service::ChunkService;
@@ -18,8 +17,8 @@ use rpc::peers::Peers;
 
 use super::ChunkLayer;
 use crate::NodeError;
-use crate::resources::memory;
 use crate::resources::memory_release::MemoryRelease;
+use crate::resources::{memory, processor};
 
 /// The most reactors in a process. With more cores, one process for each NUMA node performs better.
 const REACTORS_MAX: usize = 32;
@@ -34,8 +33,7 @@ pub struct ReactorCount(usize);
 impl Default for ReactorCount {
     /// One for each core that the process may use, as far as its memory allows.
     fn default() -> ReactorCount {
-        let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
-        ReactorCount(cores.min(memory::shares().reactors).min(REACTORS_MAX))
+        ReactorCount(processor::cores().min(memory::shares().reactors).min(REACTORS_MAX))
     }
 }
 

@@ -44,18 +44,25 @@ pub struct Tuning {
     pub cache: BlockCache,
     /// Files that one database keeps open.
     pub open_files_max: usize,
+    /// Threads that compact, at least one. All databases of a process share them.
+    pub compaction_threads: u8,
 }
 
 impl Default for Tuning {
     fn default() -> Tuning {
-        Tuning { memtable_bytes: MEMTABLE_BYTES_MIN, cache: BlockCache::new(CACHE_BYTES), open_files_max: OPEN_FILES }
+        Tuning {
+            memtable_bytes: MEMTABLE_BYTES_MIN,
+            cache: BlockCache::new(CACHE_BYTES),
+            open_files_max: OPEN_FILES,
+            compaction_threads: 1,
+        }
     }
 }
 
 impl Tuning {
     /// Opens the database at `path`, making it if it is new.
     pub(super) fn open(&self, path: &Path) -> Result<Arc<DB>, StoreFault> {
-        open(path, &self.options())
+        open(path, &self.options(), self.compaction_threads)
     }
 
     /// Makes a database with small memtables. Sorted rows gain nothing from larger ones, and the state in use has its own.
@@ -64,7 +71,7 @@ impl Tuning {
         options.set_error_if_exists(true);
         options.set_write_buffer_size(MEMTABLE_BYTES_MIN);
         options.set_max_write_buffer_number(FILLING_MEMTABLES);
-        open(path, &options)
+        open(path, &options, self.compaction_threads)
     }
 
     /// Gives a filled database the usual memtables.
@@ -107,7 +114,9 @@ impl Tuning {
         options.set_blob_file_size(self.memtable_bytes as u64);
         options.set_blob_compression_type(DBCompressionType::Lz4);
         options.set_blob_cache(self.cache.blocks());
-        options.set_max_background_jobs(2);
+        options.set_max_background_jobs(background_jobs(self.compaction_threads));
+        // Only one compaction at a time takes files from level 0, so it is divided among threads.
+        options.set_max_subcompactions(self.compaction_threads.into());
         // RocksDB's info log, a file named LOG: it grows for as long as a process runs, unless it has a limit.
         options.set_keep_log_file_num(2);
         options.set_max_log_file_size(LOG_BYTES);
@@ -120,7 +129,14 @@ impl Tuning {
     }
 }
 
-fn open(path: &Path, options: &Options) -> Result<Arc<DB>, StoreFault> {
+/// RocksDB gives a quarter of its jobs to flushes, but at least one. If the rest exceeded the `compaction_threads`, it would
+/// start more of them, at the usual priority.
+fn background_jobs(compaction_threads: u8) -> i32 {
+    let compactions = i32::from(compaction_threads);
+    compactions + (compactions / 3).max(1)
+}
+
+fn open(path: &Path, options: &Options, compaction_threads: u8) -> Result<Arc<DB>, StoreFault> {
     // RocksDB's files are world-readable, the parent directory may be too, and rows hold small objects.
     let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
     created.map_err(|error| StoreFault::of("create directory", error))?;
@@ -129,7 +145,7 @@ fn open(path: &Path, options: &Options) -> Result<Arc<DB>, StoreFault> {
     }
     manifest::repair_small_files(path)?;
     manifest::check(path)?;
-    start_compaction_thread()?;
+    start_compaction_threads(compaction_threads)?;
     // RocksDB's timer refuses a task if the wall clock steps back at that moment, as it may while a machine boots. Nothing is damaged.
     let met_clock_step = |error: &rocksdb::Error| error.as_ref().contains("Failed to register periodic task");
     let again = |error| if met_clock_step(&error) { DB::open(options, path) } else { Err(error) };
@@ -137,12 +153,12 @@ fn open(path: &Path, options: &Options) -> Result<Arc<DB>, StoreFault> {
     opened.map(Arc::new).map_err(|error| StoreFault::of(&format!("open {}", path.display()), error))
 }
 
-/// Starts the one thread that compacts all databases of this process, unless it runs already. It inherits the priority of the
-/// thread that starts it. RocksDB's own option sets the lowest priority, at which compactions would starve until writes stall.
-fn start_compaction_thread() -> Result<(), StoreFault> {
-    let start = || {
+/// Starts the threads that compact all databases of this process, unless they run already. They inherit the priority of the
+/// thread that starts them. RocksDB's own option sets the lowest priority, at which compactions would starve until writes stall.
+fn start_compaction_threads(count: u8) -> Result<(), StoreFault> {
+    let start = move || {
         platform::thread_priority::lower_for_this_thread(BACKGROUND_NICE);
-        Env::new().map(|mut env| env.set_low_priority_background_threads(1))
+        Env::new().map(|mut env| env.set_low_priority_background_threads(count.into()))
     };
     let starter = std::thread::Builder::new().spawn(start).map_err(|error| StoreFault::of("open", error))?;
     starter.join().expect("starting a thread does not panic").map_err(|error| StoreFault::of("open", error))
@@ -165,4 +181,15 @@ pub(super) fn write<'a>(
     let mut options = WriteOptions::default();
     options.disable_wal(true);
     db.write_opt(rocks, &options).map_err(|error| fault_of(db, "write", &error))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn rocksdb_wants_as_many_compaction_threads_as_were_started() {
+        for threads in 1..=8 {
+            let jobs = super::background_jobs(threads);
+            assert_eq!(jobs - (jobs / 4).max(1), i32::from(threads));
+        }
+    }
 }
