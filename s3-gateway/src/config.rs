@@ -91,7 +91,7 @@ pub struct Config {
     /// evicted for another. Default 30.
     pub body_timeout_s: u64,
     /// Bytes that bodies in flight, in both directions, may hold; beyond it requests get 503 SlowDown. Default: a
-    /// quarter of the memory that the process may use, at most 2 GiB.
+    /// quarter of the memory that the process may use, at most 2 GiB, plus 1/32 of the memory beyond 32 GiB.
     pub memory_budget_bytes: Option<u64>,
     /// Requests that took longer than this many milliseconds are logged. Default 1000.
     pub slow_request_ms: u64,

@@ -15,8 +15,10 @@ use super::tenant::{MeteredRequest, Resource, Tenant};
 
 /// Three of NBD's largest requests.
 const HOST_MEMORY_MIN: usize = 96 << 20;
-/// More bytes in flight would make no tenant faster.
-const HOST_MEMORY_OF_TENANT: usize = 128 << 20;
+/// More bytes in flight would make no tenant of a small machine faster.
+const HOST_MEMORY_OF_TENANT_MIN: usize = 128 << 20;
+/// On a large machine, a tenant may hold this part of the memory of hosts.
+const TENANT_DIVISOR: usize = 8;
 /// The memory for data that hosts send unasked is this many times smaller.
 const UNASKED_DIVISOR: usize = 4;
 
@@ -78,8 +80,9 @@ impl Tenants {
 
     pub(crate) fn begin_reporting(&self, host_memory_bytes: usize) {
         let bytes = host_memory_bytes.max(HOST_MEMORY_MIN);
-        self.host_memory.resize(bytes, HOST_MEMORY_OF_TENANT);
-        self.unasked_memory.resize(bytes / UNASKED_DIVISOR, HOST_MEMORY_OF_TENANT / UNASKED_DIVISOR);
+        let of_tenant = (bytes / TENANT_DIVISOR).max(HOST_MEMORY_OF_TENANT_MIN);
+        self.host_memory.resize(bytes, of_tenant);
+        self.unasked_memory.resize(bytes / UNASKED_DIVISOR, of_tenant / UNASKED_DIVISOR);
         self.is_reporting.set(true);
     }
 
