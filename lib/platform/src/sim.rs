@@ -158,7 +158,7 @@ impl Simulation {
     pub fn run<T: 'static>(&self, future: impl Future<Output = T> + 'static, limit: Duration) -> Result<T, SimError> {
         let world = &self.world;
         let join = Join::new();
-        let task = world.executor.spawn(self.driver.clone(), joined(future, join.clone()));
+        let task = world.executor.spawn(self.driver.clone(), None, joined(future, join.clone()));
         let deadline = world.now().saturating_add(nanoseconds(limit));
         let outcome = self.drive(&join, deadline, limit);
         if outcome.is_err() {
