@@ -19,7 +19,7 @@ from test_nbd import MIB, Nbdserver
 
 pytestmark = pytest.mark.disk
 
-# From four on, stores and volumes leave the first reactor.
+# From four on, stores, volumes and clients' connections leave the first reactor.
 THREADS = 4
 SIZES = [0, 3000, 70_000, (3 << 20) + 5]
 
@@ -134,9 +134,15 @@ def test_a_reactor_that_hangs_silences_only_its_disks(server):
     client.create_bucket(Bucket="hung")
     client.put_object(Bucket="hung", Key="before", Body=content)
     server.make("hung", MIB)
+
+    def read() -> bytes | None:
+        """A new connection may land on the reactor that hangs. It counts as open there, so later ones go elsewhere."""
+        with contextlib.suppress(botocore.exceptions.ReadTimeoutError):
+            return boto3_client(server.access, read_timeout=5).get_object(Bucket="hung", Key="before")["Body"].read()
+
     with stopped(server.process.pid, "reactor-1"):
         wait_for("its two disks of six are silent", lambda: alive() == 4)
-        assert client.get_object(Bucket="hung", Key="before")["Body"].read() == content
+        assert wait_for("another reactor serves the object", read) == content
         assert server.metrics()["bixi_reactor_queued_messages"] > 0
         refused = server.command("volume", "delete", "hung", "--keep-days", "0", "--yes", text=True)
         assert refused.returncode != 0 and "does not answer" in refused.stderr

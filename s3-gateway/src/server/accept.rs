@@ -14,7 +14,8 @@ use super::port::PortKind;
 use super::watch::Watch;
 use crate::gateway::Gateway;
 
-/// This many connections stay on the first reactor, where a request reaches the metadata without waking a thread.
+/// If the first reactor serves S3 at all, this many connections stay there, where a request reaches the metadata without
+/// waking a thread.
 const KEPT_CONNECTIONS: usize = 2;
 
 /// What a connection holds for as long as it is open.
@@ -64,10 +65,11 @@ pub async fn serve(
 
 /// The reactor for a new connection, given how many each has.
 fn choose(counts: &[usize]) -> usize {
-    if counts[0] < KEPT_CONNECTIONS {
+    let serving = platform::reactor::serving(counts.len());
+    if serving.contains(&0) && counts[0] < KEPT_CONNECTIONS {
         return 0;
     }
-    platform::reactor::serving(counts.len()).min_by_key(|index| counts[*index]).unwrap_or(0)
+    serving.min_by_key(|index| counts[*index]).unwrap_or(0)
 }
 
 fn spawn(gateway: Rc<Gateway>, stream: Stream, Admission { port, permit, working, load }: Admission) {
@@ -99,6 +101,11 @@ mod tests {
         assert_eq!(spread(1, 9), [9]);
         assert_eq!(spread(3, 2), [2, 0, 0]);
         assert_eq!(spread(2, 16), [8, 8]);
-        assert_eq!(spread(4, 17), [2, 5, 5, 5]);
+    }
+
+    #[test]
+    fn from_four_reactors_on_no_connection_stays_with_the_metadata() {
+        assert_eq!(spread(4, 1), [0, 1, 0, 0]);
+        assert_eq!(spread(4, 15), [0, 5, 5, 5]);
     }
 }
