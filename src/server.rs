@@ -227,7 +227,7 @@ async fn start_gateways(
         let access_keys = gateway.config.audit.roles.iter().flat_map(|roles| roles.system_keys()).cloned().collect();
         let plain_names = if args.exports_only { PlainNames::Off } else { PlainNames::OfOperator { access_keys } };
         let config = args.nfs.config(limits.nfs, plain_names, &node.naming.node, &registries.trail);
-        nfs::spawn(listener, meta, &objects, &node.cluster.1, config, &stop);
+        nfs::spawn(listener, &first, &others, &node.cluster.1, config, &stop).await?;
     }
     let admin_tls = certificate.admin.clone();
     let admin_scheme = if admin_tls.is_some() { "https" } else { "http" };

@@ -4,12 +4,15 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use clap::Args;
-use client::meta::MetaClient;
-use client::object::Objects;
+use file_gateway::nfs::budgets::Budgets;
 use file_gateway::nfs::config::{Config, PlainNames};
+use file_gateway::nfs::gateway::Gateway;
 use file_gateway::nfs::handles::HandleKey;
 use file_gateway::nfs::server;
+use node::NodeError;
+use node::gateways::reactors::ClientStack;
 use platform::net::Listener;
+use platform::reactor::remote::Remote;
 use platform::stop::Stop;
 use telemetry::audit::trail::Trail;
 use types::network::Network;
@@ -45,15 +48,40 @@ impl NfsArgs {
     }
 }
 
-/// Serves NFS in a task.
-pub fn spawn(listener: Listener, meta: &MetaClient, objects: &Objects, secret: &[u8], config: Config, stop: &Stop) {
+/// Serves NFS on the reactor of `first`, or on the `others` if there are many. Fails if the process is stopping.
+pub async fn spawn(
+    listener: Listener,
+    first: &ClientStack,
+    others: &[Remote<ClientStack>],
+    secret: &[u8],
+    config: Config,
+    stop: &Stop,
+) -> Result<(), NodeError> {
+    let platform = first.meta.platform();
     // Handles from before a recovery of the metadata are stale: their clients have cached what may be lost.
-    let key = match meta.peers().incarnation().own() {
-        0 => HandleKey::new(secret),
-        incarnation => HandleKey::new(&[secret, &incarnation.to_le_bytes()].concat()),
+    let secret = match first.meta.peers().incarnation().own() {
+        0 => secret.to_vec(),
+        incarnation => [secret, &incarnation.to_le_bytes()].concat(),
     };
-    let serving = server::serve(listener, meta.clone(), objects.clone(), key, config, stop.clone());
-    meta.platform().tasks().spawn(serving);
+    if platform::reactor::storing(others.len() + 1).contains(&0) {
+        let ClientStack { meta, objects, .. } = first.clone();
+        platform.tasks().spawn(server::serve(listener, meta, objects, HandleKey::new(&secret), config, stop.clone()));
+        return Ok(());
+    }
+    let budgets = Budgets::new(config.connections_max);
+    let mut gateways = Vec::new();
+    for stack in others {
+        let key = HandleKey::new(&secret);
+        let config = config.clone();
+        let budgets = budgets.clone();
+        let stop = stop.clone();
+        let start = async move |ClientStack { meta, objects, .. }| {
+            Remote::new(meta.platform(), Gateway::spawn(meta.clone(), objects, key, config, budgets, stop))
+        };
+        gateways.push(stack.call(platform, start).await?);
+    }
+    platform.tasks().spawn(server::spread(platform.clone(), listener, gateways, stop.clone()));
+    Ok(())
 }
 
 /// The commands that mount an export.

@@ -16,7 +16,7 @@ use platform::worker::{Next, StepResult, Worker};
 use tokio::sync::Notify;
 
 /// The shortest time without a check that counts as a stall.
-const STALL: Duration = Duration::from_secs(1);
+pub const STALL: Duration = Duration::from_secs(1);
 /// The interval between the checks of an idle reactor.
 const PERIOD: Duration = Duration::from_millis(100);
 

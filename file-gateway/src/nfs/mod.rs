@@ -1,8 +1,8 @@
 //! NFS on one TCP port, without a portmapper: version 3 with its MOUNT protocol (RFC 1813), and version 4 in [`v4`].
 //!
 //! ```text
-//! server -> connection -> call -> service -> procedures (3) -> served_file -> open_tree -> mount core
-//! accepts   records       decodes            or v4             shared rules   open files
+//! server -> gateway -> connection -> call -> service -> procedures (3) -> served_file -> open_tree -> mount core
+//! accepts   a reactor  records       decodes            or v4             shared rules   open files
 //! ```
 //!
 //! The gateway keeps nothing that a client needs after a restart: handles and cookies are valid on every gateway, and each write
@@ -10,6 +10,7 @@
 //! which clients may have repeated elsewhere.
 
 mod admission;
+pub mod budgets;
 pub mod call;
 pub mod config;
 mod connection;
@@ -17,6 +18,7 @@ mod convert;
 mod credentials;
 mod errors;
 mod exports;
+pub mod gateway;
 pub mod handles;
 mod metering;
 mod open_tree;

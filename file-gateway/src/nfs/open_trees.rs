@@ -24,6 +24,7 @@ use tree::mode;
 use types::ids::BucketId;
 use types::names::{BucketName, ROOT_ACCOUNT};
 
+use super::budgets::Budgets;
 use super::config::PlainNames;
 use super::handles::FileId;
 use super::open_tree::OpenTree;
@@ -41,17 +42,23 @@ pub(super) struct OpenTrees {
     read_ahead: ReadAheadBudget,
     /// By bucket, each with the time of its last use.
     active: RefCell<BTreeMap<BucketId, (Rc<OpenTree>, Instant)>>,
-    /// Held while a mount starts or stops: a process may have only one for each bucket.
+    /// Held while a mount starts or stops: a session may have only one for each bucket.
     changing: Mutex<()>,
     /// The names of the trees that have been used without an export.
     names: RefCell<BTreeMap<BucketId, Arc<str>>>,
 }
 
 impl OpenTrees {
-    pub fn new(meta: MetaClient, objects: Objects, stalls: Stalls, plain_names: PlainNames) -> OpenTrees {
+    pub fn new(
+        meta: MetaClient,
+        objects: Objects,
+        stalls: Stalls,
+        plain_names: PlainNames,
+        budgets: &Budgets,
+    ) -> OpenTrees {
         OpenTrees {
-            slow_reads: Rc::new(SlowReads::new(meta.platform().clone())),
-            read_ahead: ReadAheadBudget::of_gateway(),
+            slow_reads: Rc::new(SlowReads::new(meta.platform().clone(), budgets)),
+            read_ahead: budgets.read_ahead.clone(),
             meta,
             objects,
             stalls,

@@ -20,13 +20,11 @@ use proto::tree::query::{AskMap, Question};
 use proto::tree::rows::Time;
 use types::ids::BucketId;
 
+use super::budgets::Budgets;
+
 const SLOW_AFTER: Duration = Duration::from_secs(1);
 /// While no further call may wait, a remote is known to be slow, and hundreds of reads may be queued on one connection.
 const SLOW_AFTER_IF_CROWDED: Duration = Duration::from_millis(100);
-/// An account gets half of these, which is half of the calls that one connection may have in flight.
-const WAITING_CALLS_MAX: usize = 32;
-/// Each may hold the bytes of one READ. A read beyond its account's share is dropped, and begins anew when its client tries again.
-const DEFERRED_MAX: usize = 256;
 /// Linux pauses for at most 15 seconds between two attempts.
 const KEPT: Duration = Duration::from_secs(20);
 
@@ -57,11 +55,11 @@ pub(super) struct SlowReads {
 }
 
 impl SlowReads {
-    pub fn new(platform: Platform) -> SlowReads {
+    pub fn new(platform: Platform, budgets: &Budgets) -> SlowReads {
         SlowReads {
             platform,
-            waiting_calls: FairBudget::new(WAITING_CALLS_MAX),
-            deferred_places: FairBudget::new(DEFERRED_MAX),
+            waiting_calls: budgets.waiting_reads.clone(),
+            deferred_places: budgets.deferred_reads.clone(),
             deferred: RefCell::default(),
         }
     }

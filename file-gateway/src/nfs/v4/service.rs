@@ -22,13 +22,11 @@ use super::reply::Reply;
 use super::session::{KEPT_REPLY_LEN_MAX, SessionStanding};
 use super::status::{Result, Status, require};
 use crate::nfs::admission::Admission;
+use crate::nfs::budgets::Budgets;
 use crate::nfs::handles::FileId;
 use crate::nfs::metering::MeteredCall;
 use crate::nfs::peer::Peer;
 
-const KEPT_REPLIES_BYTES: usize = 64 << 20;
-/// A quarter of the gateway's calls, so that the holders of locks are served meanwhile.
-const LOCK_WAITERS_MAX: usize = 64;
 const SOME_LOCKS_HAVE_EXPIRED: u32 = 0x10;
 
 pub(in crate::nfs) struct CompoundService {
@@ -42,6 +40,7 @@ impl CompoundService {
         admission: Rc<Admission>,
         clients: Rc<Clients>,
         recorder: Rc<OpenRecorder>,
+        budgets: &Budgets,
     ) -> CompoundService {
         // The gateways that accept each other's handles are one server.
         let digest = sha256(&admission.key.encode(FileId { bucket: BucketId(0), inode: 0 }));
@@ -56,9 +55,9 @@ impl CompoundService {
                 opens,
                 recorder,
                 instance: platform.random().next_u64(),
-                lock_waiters: FairBudget::new(LOCK_WAITERS_MAX),
+                lock_waiters: budgets.lock_waiters.clone(),
             },
-            kept_replies: FairBudget::new(KEPT_REPLIES_BYTES),
+            kept_replies: budgets.kept_replies.clone(),
         }
     }
 
