@@ -20,8 +20,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use admin_server::handlers::AdminParts;
+use admin_server::handlers::node_parts::NodeParts;
 use admin_server::listener::starting;
 use admin_server::monitor::Monitor;
+use admin_server::monitor::local_state::LocalState;
 use block_gateway::registries::Registries;
 use cli::failure::Failure;
 use cli::output::log::LogFormat;
@@ -43,6 +45,7 @@ use node::startup::local_node::{InternalPort, LocalNode};
 use node::startup::storage::{Registration, Storage};
 use platform::Platform;
 use platform::reactor::Reactor;
+use platform::reactor::remote::Remote;
 use platform::stop::Stop;
 use remotes::tiering::cache::file::CacheDirectory;
 use s3_gateway::gateway::Gateway;
@@ -154,7 +157,7 @@ async fn serve_node(
 struct RunningGateways {
     gateway: Rc<Gateway>,
     registries: Registries,
-    monitor: Rc<Monitor>,
+    monitor: Remote<Rc<Monitor>>,
     usage_reports: UsageReports,
 }
 
@@ -185,7 +188,10 @@ async fn start_gateways(
     let usage_reports = gateways::meter_accounts(meta, reactors);
     let system_tls = gateways::system_tls();
     let cold = ColdService::start(&objects, &others, &node.naming.stores, system_tls.clone(), cache).await?;
-    let site = start_site(&settings.args, &mut listeners, node, &first).await?;
+    let stacks = Vec::from_iter(std::iter::once(Remote::new(platform, first.clone())).chain(others.clone()));
+    let admin_index = platform::reactor::administering(stacks.len());
+    let admin_stack = stacks[admin_index].clone();
+    let site = start_site(platform, &settings.args, &mut listeners, node, &admin_stack).await?;
 
     let Settings { s3: mut config, trash_keep, args, provision, notify, .. } = settings;
     let s3 = listeners.s3.local_addr();
@@ -206,8 +212,8 @@ async fn start_gateways(
     let mut ports = vec![(PortKind::S3, listeners.s3)];
     ports.extend(listeners.website.map(|listener| (PortKind::Websites, listener)));
     ports.extend(listeners.webhdfs.map(|listener| (PortKind::WebHdfs, listener)));
-    let gateway = gateways::spawn_s3(platform, ports, &objects, &others, config, &stop).await?;
-    gateways::event_delivery::spawn(&gateway, notify);
+    let s3_gateways = gateways::spawn_s3(platform, ports, &objects, &others, config, &stop).await?;
+    let gateway = s3_gateways[0].at_home(platform);
     let mut registries = gateways::spawn_volumes(&first, &others, &node.naming.node).await?;
     registries.trail = gateway.config.audit.trail.clone();
     if let Some(service) = &storage.node_service {
@@ -233,42 +239,60 @@ async fn start_gateways(
     let admin_scheme = if admin_tls.is_some() { "https" } else { "http" };
     certificate.spawn_reload(platform);
     let replicas = storage.replicas.clone();
-    let monitor = Monitor::start(meta, storage.working_disks(), move || replicas.stopped());
-    let running = RunningGateways {
+    let node_parts = Rc::new(NodeParts {
         gateway: gateway.clone(),
         registries: registries.clone(),
-        monitor: monitor.clone(),
-        usage_reports: usage_reports.clone(),
-    };
-    let stores = storage.service.clone();
-    let node_service = storage.node_service.clone();
-    let mounts = storage.mount_issuer();
-    let drill_port = DrillPort::spawn(&site, &layer, &gateway);
-    AdminParts {
-        s3,
-        gateway,
-        stores,
-        node_service,
+        stores: storage.service.clone(),
+        node_service: storage.node_service.clone(),
         root_keys: Some(storage.root_keys.clone()),
         credentials,
-        mounts,
-        metadata_copies: voters,
-        trash_keep,
-        registries,
-        nbd,
-        nvme,
-        nfs,
-        has_plain_names: !args.exports_only,
-        monitor,
-        site,
-        drill_port,
-        cold,
-        usage_reports,
-        is_private: args.admin_private,
-        metrics_token: provision.metrics_token.clone(),
-        others,
-    }
-    .spawn(listeners.admin, admin_tls, limits.admin);
+        mounts: storage.mount_issuer(),
+        cold: cold.clone(),
+        usage_reports: usage_reports.clone(),
+        local: LocalState::new(platform, storage.working_disks(), move || replicas.stopped()),
+    });
+    let start_admin = {
+        let gateway = s3_gateways[admin_index].clone();
+        let make_registries = registries.for_other_reactor();
+        let stores = storage.service.clone();
+        let node = Remote::new(platform, Rc::clone(&node_parts));
+        let local = Remote::new(platform, Rc::clone(&node_parts.local));
+        let first = Remote::new(platform, meta.clone());
+        let metrics_token = provision.metrics_token.clone();
+        let ServerArgs { exports_only, admin_private, .. } = args;
+        async move |ClientStack { meta, chunks, .. }| {
+            let platform = meta.platform();
+            let gateway = gateway.at_home(platform);
+            let site = site.at_home(platform);
+            gateways::event_delivery::spawn(&gateway, notify);
+            let monitor = Monitor::start(&meta, local);
+            let parts = AdminParts {
+                s3,
+                drill_port: DrillPort::spawn(&site, &chunks, &gateway),
+                gateway,
+                stores,
+                node,
+                first,
+                metadata_copies: voters,
+                trash_keep,
+                registries: make_registries(platform),
+                nbd,
+                nvme,
+                nfs,
+                has_plain_names: !exports_only,
+                monitor: Rc::clone(&monitor),
+                site,
+                cold,
+                is_private: admin_private,
+                metrics_token,
+                stacks,
+            };
+            (parts.start(admin_tls), Remote::new(platform, monitor))
+        }
+    };
+    let (api, monitor) = admin_stack.call(platform, start_admin).await?;
+    node_parts.serve(api, listeners.admin, limits.admin);
+    let running = RunningGateways { gateway, registries, monitor, usage_reports };
 
     let credentials = node.data_dirs[0].disk.path().join(identity_files::CREDENTIALS);
     let key = RootCredentials {
@@ -291,14 +315,15 @@ async fn start_gateways(
     Ok(running)
 }
 
-/// Starts this process's part in a pair of sites. Clients are told to wait while a site that starts cold asks its peer
-/// whether it is still the primary.
+/// Starts this process's part in a pair of sites, on the reactor of `stack`. Clients are told to wait while a site that starts
+/// cold asks its peer whether it is still the primary.
 async fn start_site(
+    platform: &Platform,
     args: &ServerArgs,
     listeners: &mut Listeners,
     node: &LocalNode,
-    stack: &ClientStack,
-) -> Result<Rc<SiteContext>, NodeError> {
+    stack: &Remote<ClientStack>,
+) -> Result<Remote<Rc<SiteContext>>, NodeError> {
     let port = listeners.site.take().map(|listener| {
         let address = args.site_public_addr.clone().unwrap_or_else(|| as_reached(listener.local_addr(), node));
         SitePort { listener, address }
@@ -312,11 +337,21 @@ async fn start_site(
             exit: 2,
         });
     }
+    let not_moved = |error| NodeError::new(format!("--site-addr cannot move to its reactor: {error}"));
+    let port = port.map(|port| port.listener.detach().map(|listener| (listener, port.address)));
+    let owner = node.naming.node.clone();
+    let start = async move |stack: ClientStack| {
+        let attached = port.map(|detached| {
+            detached.and_then(|(listener, address)| Ok(SitePort { listener: listener.attach()?, address }))
+        });
+        let site = second_site::start(&stack, &owner, attached.transpose().map_err(not_moved)?).await;
+        Ok(Remote::new(stack.meta.platform(), site))
+    };
     let awaited = || "waiting up to 30 s for the other site, which may have become the primary".to_owned();
     tokio::select! {
         biased;
-        site = second_site::start(stack, &node.naming.node, port) => Ok(site),
-        never = starting::serve(stack.meta.platform(), listeners.while_starting(), &awaited) => match never {},
+        site = stack.call(platform, start) => site?,
+        never = starting::serve(platform, listeners.while_starting(), &awaited) => match never {},
     }
 }
 
@@ -342,7 +377,8 @@ async fn shut_down(platform: &Platform, running: &RunningGateways, storage: &Sto
         if !running.registries.close(Duration::from_secs(8)).await {
             tracing::warn!("volumes were not detached in time; the next owner takes them over");
         }
-        futures_util::future::join(storage.settle(), running.monitor.save()).await;
+        let save = running.monitor.call(platform, async |monitor| monitor.save().await);
+        _ = futures_util::future::join(storage.settle(), save).await;
     };
     if platform.clock().timeout(Duration::from_secs(10), settle).await.is_err() {
         tracing::warn!("orderly stop took too long; the next start replays the log");

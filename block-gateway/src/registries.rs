@@ -13,6 +13,7 @@ use client::exports::ExportClient;
 use client::meta::MetaClient;
 use client::volume::{Counts, VolumeError};
 use futures_util::future::join_all;
+use platform::Platform;
 use platform::reactor::remote::Remote;
 use proto::service::{Request, class, code};
 use rpc::call::{Call, Handler, Reply};
@@ -31,9 +32,10 @@ const QUESTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// The shorter timeout for collecting metrics. While one reactor hangs, the metrics of the other reactors matter most.
 const COUNTS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The registries of all reactors, as the first reactor sees them. Cheap to clone.
+/// The registries of all reactors, as one of them sees them. Cheap to clone.
 #[derive(Clone)]
 pub struct Registries {
+    /// The registry of this reactor. Only the first reactor serves protocols through it.
     pub(crate) first: Registry,
     all: Rc<[Remote<Registry>]>,
     pub(crate) reach: Reach,
@@ -65,6 +67,17 @@ impl Registries {
             plain_names: PlainNames::OfRootAccount,
             exports,
             trail: Arc::default(),
+        }
+    }
+
+    /// Makes the view of another reactor of this process.
+    pub fn for_other_reactor(&self) -> impl FnOnce(&Platform) -> Registries + Send + use<> {
+        let all = self.all.to_vec();
+        let Registries { reach, plain_names, trail, .. } = self.clone();
+        move |platform| {
+            let own = all.iter().find_map(|registry| registry.local(platform)).expect("each reactor has a registry");
+            let exports = ExportClient::new(own.meta());
+            Registries { first: own, all: all.into(), reach, plain_names, exports, trail }
         }
     }
 
@@ -106,7 +119,7 @@ impl Registries {
         })
     }
 
-    /// The metadata client of the first reactor.
+    /// The metadata client of this reactor.
     pub fn meta(&self) -> &MetaClient {
         self.first.meta()
     }

@@ -5,8 +5,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use admin_server::handlers::AdminParts;
+use admin_server::handlers::node_parts::NodeParts;
 use admin_server::handlers::trash::{TRASH_DAYS, trash_keep};
 use admin_server::monitor::Monitor;
+use admin_server::monitor::local_state::LocalState;
 use admin_server::monitor::reporter::{Reporter, ServerParts};
 use chunkserver::service::ChunkService;
 use clap::Parser;
@@ -28,6 +30,7 @@ use node::startup::role::RoleProcess;
 use node::stores::{SCRUB_DAYS, StoreSettings};
 use node::{NodeError, certificates as tls};
 use platform::Platform;
+use platform::reactor::remote::Remote;
 use platform::stop::Stop;
 use platform::tls::ClientTls;
 use proto::ask;
@@ -145,18 +148,16 @@ async fn serve_gateways(
     let held = gateways::connections(&mut gateway, admin_server::listener::CONNECTIONS_MAX);
     let stop = Stop::default();
     let nbd = nbd_listener.map(|listener| gateways::spawn_nbd(platform, listener, &registries, None, held.nbd, &stop));
-    let gateway =
-        gateways::spawn_s3(platform, vec![(PortKind::S3, s3_listener)], &objects, &[], gateway, &stop).await?;
+    let all = gateways::spawn_s3(platform, vec![(PortKind::S3, s3_listener)], &objects, &[], gateway, &stop).await?;
+    let gateway = all[0].at_home(platform);
     gateways::event_delivery::spawn(&gateway, Default::default());
     let ready = gateway.is_ready.clone();
     ready.set(false);
-    let monitor = Monitor::start(meta, directories, Vec::new);
-    let parts = AdminParts {
-        s3: config.listen.clone(),
-        drill_port: DrillPort::spawn(&site, &stack.chunks, &gateway),
-        site,
-        cold,
-        gateway,
+    let local = LocalState::new(platform, directories, Vec::new);
+    let monitor = Monitor::start(meta, Remote::new(platform, Rc::clone(&local)));
+    let node = Rc::new(NodeParts {
+        gateway: Rc::clone(&gateway),
+        registries: registries.clone(),
         stores: ChunkService::default(),
         node_service: None,
         root_keys: None,
@@ -165,6 +166,19 @@ async fn serve_gateways(
             cluster: certificates::directory(platform, &config.dir.join(".."))?,
             own: data_dir.disk.clone(),
         },
+        cold: cold.clone(),
+        usage_reports: usage_reports.clone(),
+        local,
+    });
+    let parts = AdminParts {
+        s3: config.listen.clone(),
+        drill_port: DrillPort::spawn(&site, &stack.chunks, &gateway),
+        site,
+        cold,
+        gateway,
+        stores: ChunkService::default(),
+        node: Remote::new(platform, Rc::clone(&node)),
+        first: Remote::new(platform, meta.clone()),
         metadata_copies: replicas,
         trash_keep: trash_keep(TRASH_DAYS)?,
         registries: registries.clone(),
@@ -172,13 +186,12 @@ async fn serve_gateways(
         nvme: None,
         nfs: None,
         has_plain_names: true,
-        usage_reports: usage_reports.clone(),
         is_private: false,
         metrics_token: None,
-        others: Vec::new(),
+        stacks: vec![Remote::new(platform, stack)],
         monitor: Rc::clone(&monitor),
     };
-    parts.spawn(admin_listener, None, held.admin);
+    node.serve(parts.start(None), admin_listener, held.admin);
     // Ready once enough disks for new chunks are alive.
     let meta = meta.clone();
     let clock = platform.clock().clone();

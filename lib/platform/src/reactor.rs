@@ -32,8 +32,8 @@ pub fn leave_first_to_metadata(count: usize) -> bool {
     count >= MANY_REACTORS
 }
 
-/// The reactors, out of `count`, over which stores, volumes and the connections of other nodes are spread. With few
-/// cores they stay together on the first, because waking a thread for each disk request costs more than it gains.
+/// The reactors, out of `count`, over which stores, volumes, NFS clients and the connections of other nodes are spread.
+/// With few cores they stay together on the first, because waking a thread for each disk request costs more than it gains.
 pub fn storing(count: usize) -> Range<usize> {
     if count >= MANY_REACTORS { 1..count } else { 0..1 }
 }
@@ -41,6 +41,12 @@ pub fn storing(count: usize) -> Range<usize> {
 /// The reactors, out of `count`, over which S3 connections are spread.
 pub fn serving(count: usize) -> Range<usize> {
     usize::from(count >= MANY_REACTORS)..count
+}
+
+/// The reactor, out of `count`, of the admin API and of the background work that it starts. It is not the last one, which
+/// repairs.
+pub fn administering(count: usize) -> usize {
+    if count >= MANY_REACTORS { count - 2 } else { 0 }
 }
 
 /// The address of a reactor. Cheap to clone, and `Send`.

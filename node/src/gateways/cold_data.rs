@@ -1,9 +1,11 @@
-//! Starts a node's service for reads of cold data: a reader on each reactor, and the cache on the first.
+//! Starts a node's service for reads of cold data: a reader on each reactor, and the cache on that of the admin API.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use client::meta::MetaClient;
 use client::object::Objects;
+use platform::Platform;
 use platform::reactor::remote::Remote;
 use platform::tls::ClientTls;
 use proto::cold_reads::{ColdNode, OWN_NODE};
@@ -18,13 +20,22 @@ use types::checksum::crc32;
 use super::reactors::ClientStack;
 use crate::NodeError;
 
-/// What health reports and metrics need of the service.
+/// How long a report waits for the cache's reactor.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// What health reports and metrics need of the service. Usable on any reactor.
 #[derive(Clone)]
 pub struct ColdService {
     name: String,
     address: String,
     /// The error says why a configured cache is not used.
-    cache: Option<Result<ColdCache, String>>,
+    cache: Option<Result<StartedCache, String>>,
+}
+
+#[derive(Clone)]
+struct StartedCache {
+    cache: Remote<ColdCache>,
+    size: u64,
 }
 
 impl ColdService {
@@ -39,13 +50,13 @@ impl ColdService {
         let meta = objects.meta();
         let platform = meta.platform();
         let cache = match directory {
-            Some(directory) => Some(ColdCache::start(platform, directory, meta.peers().cluster()).await),
+            Some(directory) => Some(start_cache(meta, others, directory).await?),
             None => None,
         };
         if let Some(Err(problem)) = &cache {
             tracing::warn!(problem, "the cache of cold data is not used");
         }
-        let shared = cache.clone().and_then(Result::ok).map(|cache| Remote::new(platform, cache));
+        let shared = cache.clone().and_then(Result::ok).map(|started| started.cache);
         let new_reader = move |objects: &Objects| {
             Remote::new(objects.meta().platform(), Rc::new(ColdReader::new(objects, system_tls, shared)))
         };
@@ -62,18 +73,40 @@ impl ColdService {
         Ok(ColdService { name: meta.name().to_owned(), address: address.to_owned(), cache })
     }
 
-    pub fn cache_status(&self) -> CacheStatus {
+    pub async fn cache_status(&self, caller: &Platform) -> CacheStatus {
         match &self.cache {
-            Some(Ok(cache)) => cache.status(),
+            Some(Ok(StartedCache { cache, size })) => {
+                let status = caller.clock().timeout(STATUS_TIMEOUT, cache.call(caller, async |cache| cache.status()));
+                // The size decides which node caches what, so it must not change with a late answer.
+                status.await.ok().and_then(Result::ok).unwrap_or(CacheStatus { size: *size, ..CacheStatus::default() })
+            }
             Some(Err(problem)) => CacheStatus { problem: problem.clone(), ..CacheStatus::default() },
             None => CacheStatus::default(),
         }
     }
 
-    pub fn report(&self) -> ColdNode {
-        let CacheStatus { size, problem, .. } = self.cache_status();
+    pub async fn report(&self, caller: &Platform) -> ColdNode {
+        let CacheStatus { size, problem, .. } = self.cache_status(caller).await;
         ColdNode { name: self.name.clone(), address: self.address.clone(), cache_size: size, cache_problem: problem }
     }
+}
+
+/// The inner error says why the node has to do without its cache.
+async fn start_cache(
+    first: &MetaClient,
+    others: &[Remote<ClientStack>],
+    directory: CacheDirectory,
+) -> Result<Result<StartedCache, String>, NodeError> {
+    let start = async |meta: &MetaClient, directory| {
+        let cache = ColdCache::start(meta.platform(), directory, meta.peers().cluster()).await?;
+        Ok(StartedCache { size: cache.status().size, cache: Remote::new(meta.platform(), cache) })
+    };
+    let Some(index) = platform::reactor::administering(others.len() + 1).checked_sub(1) else {
+        return Ok(start(first, directory).await);
+    };
+    let moved = directory.for_other_reactor();
+    let start_there = async move |stack: ClientStack| start(&stack.meta, moved(stack.meta.platform())).await;
+    Ok(others[index].call(first.platform(), start_there).await?)
 }
 
 /// Sends all reads of one piece to the same reader, where those that miss the cache share their request.

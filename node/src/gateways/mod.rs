@@ -200,7 +200,7 @@ pub fn system_tls() -> Option<ClientTls> {
     ClientTls::with_system_roots(&crate::resources::system_roots::system_roots(), None).ok()
 }
 
-/// Serves S3 on this reactor and on the `others`. The returned gateway holds the metrics of all of them. Fails if the
+/// Serves S3 on this reactor and on the `others`. Returns the gateway of each, this reactor's first. Fails if the
 /// process is stopping.
 pub async fn spawn_s3(
     platform: &Platform,
@@ -209,7 +209,7 @@ pub async fn spawn_s3(
     others: &[Remote<ClientStack>],
     mut config: s3_gateway::config::Config,
     stop: &Stop,
-) -> Result<Rc<Gateway>, NodeError> {
+) -> Result<Vec<Remote<Rc<Gateway>>>, NodeError> {
     config.memory_budget_bytes = config.memory_budget_bytes.or(Some(memory::shares().bodies));
     if let Some(endpoint) = &config.otlp_endpoint {
         config.traces = telemetry::trace::export::start(
@@ -241,7 +241,7 @@ pub async fn spawn_s3(
             }
         });
     }
-    Ok(gateway)
+    Ok(std::iter::once(Remote::new(platform, gateway)).chain(other_gateways).collect())
 }
 
 /// How long a stop waits for the commit of its counts.

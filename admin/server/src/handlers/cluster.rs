@@ -101,20 +101,27 @@ impl Handle<CreateToken> for AdminCall {
             return Err(ApiError::invalid(format!("a token is valid for 1 to 30 days, not for {days}")));
         }
         let text = "this process is no node that others can join; see bixi cluster init --help";
-        let node_service = self.parts.node_service.as_ref().ok_or_else(|| ApiError::conflict(text))?;
-        Ok(JoinToken { token: node_service.token(days).await.map_err(|error| ApiError::conflict(error.text))? })
+        self.on_node(async move |parts| {
+            let node_service = parts.node_service.as_ref().ok_or_else(|| ApiError::conflict(text))?;
+            Ok(JoinToken { token: node_service.token(days).await.map_err(|error| ApiError::conflict(error.text))? })
+        })
+        .await
     }
 }
 
 impl Handle<RotateAuthority> for AdminCall {
     async fn handle(&self, RotateAuthority { dry_run }: RotateAuthority) -> ApiResult<RotatedAuthority> {
         let text = "this process is no node of a cluster; bixi cluster rotate-certificates --data DIR is for bixi dev";
-        let node = self.parts.node_service.clone().ok_or_else(|| ApiError::conflict(text))?;
-        let rotation = async move { if dry_run { node.count_nodes().await } else { node.exchange_authority().await } };
-        // In a task of its own, so that it continues if the client disconnects.
-        let result = self.meta().platform().tasks().spawn(rotation).await;
-        let result = result.map_err(|_| ApiError::unavailable("the server is stopping"))?;
-        Ok(RotatedAuthority { nodes: result.map_err(|error| ApiError::conflict(error.text))? as u64 })
+        self.on_node(async move |parts| {
+            let node = parts.node_service.clone().ok_or_else(|| ApiError::conflict(text))?;
+            let rotation =
+                async move { if dry_run { node.count_nodes().await } else { node.exchange_authority().await } };
+            // In a task of its own, so that it continues if the client disconnects.
+            let result = parts.meta().platform().tasks().spawn(rotation).await;
+            let result = result.map_err(|_| ApiError::unavailable("the server is stopping"))?;
+            Ok(RotatedAuthority { nodes: result.map_err(|error| ApiError::conflict(error.text))? as u64 })
+        })
+        .await
     }
 }
 

@@ -59,7 +59,7 @@ impl Handle<DeleteKey> for AdminCall {
         }
         self.objects().accounts().delete_access_key(&access_key).await.map_err(object_error)?;
         // The worker `credentials-file` tries again, and reports a failure.
-        _ = self.parts.credentials.replace_if_deleted().await;
+        _ = self.on_node(async |parts| Ok(parts.credentials.replace_if_deleted().await)).await;
         Ok(NoContent)
     }
 }

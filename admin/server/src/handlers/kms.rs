@@ -51,18 +51,25 @@ impl Handle<ChangeKmsKey> for AdminCall {
 
 impl Handle<RotateRootKey> for AdminCall {
     async fn handle(&self, RotateRootKey { dry_run }: RotateRootKey) -> ApiResult<RotatedRootKey> {
-        let keys = self.parts.root_keys.clone();
-        let keys = keys.ok_or_else(|| ApiError::conflict("bixi dev cannot replace its root encryption key"))?;
+        let is_dev = self.on_node(async |parts| Ok(parts.root_keys.is_none())).await?;
+        if is_dev {
+            return Err(ApiError::conflict("bixi dev cannot replace its root encryption key"));
+        }
         self.require_level(level::ROOT_KEY_ROTATION).await?;
-        let refused = |error: NodeError| ApiError::conflict(error.text);
-        let others = match &self.parts.node_service {
-            Some(node) => node.other_nodes().await.map_err(refused)?,
-            None => BTreeSet::new(),
-        };
-        let nodes = others.len() as u64 + 1;
-        // In a task of its own, so that it continues if the client disconnects.
-        let result = self.meta().platform().tasks().spawn(async move { keys.rotate(&others, dry_run).await }).await;
-        let rotated = result.map_err(|_| ApiError::unavailable("the server is stopping"))?.map_err(refused)?;
-        Ok(RotatedRootKey { name: rotated.name, previous: rotated.previous, nodes })
+        self.on_node(async move |parts| {
+            let keys = parts.root_keys.clone().expect("only bixi dev has none");
+            let refused = |error: NodeError| ApiError::conflict(error.text);
+            let others = match &parts.node_service {
+                Some(node) => node.other_nodes().await.map_err(refused)?,
+                None => BTreeSet::new(),
+            };
+            let nodes = others.len() as u64 + 1;
+            // In a task of its own, so that it continues if the client disconnects.
+            let result =
+                parts.meta().platform().tasks().spawn(async move { keys.rotate(&others, dry_run).await }).await;
+            let rotated = result.map_err(|_| ApiError::unavailable("the server is stopping"))?.map_err(refused)?;
+            Ok(RotatedRootKey { name: rotated.name, previous: rotated.previous, nodes })
+        })
+        .await
     }
 }

@@ -24,7 +24,7 @@ impl Handle<ReadLedger> for AdminCall {
         let cluster = cluster.map_err(|_| ApiError::invalid("a cluster's id has 16 hexadecimal digits"))?;
         self.require_level(level::LEDGER).await?;
         // Its worker reports a failure. The counts of other nodes are up to a minute behind in any case.
-        _ = self.parts.usage_reports.commit_traffic().await;
+        _ = self.on_node(async |parts| parts.usage_reports.commit_traffic().await.map_err(object_error)).await;
         report::page(self.objects(), &request, cluster).await.map_err(object_error)
     }
 }

@@ -27,7 +27,11 @@ impl Handle<SetVoters> for AdminCall {
 
 impl Handle<IssueBackupCredentials> for AdminCall {
     async fn handle(&self, IssueBackupCredentials { host }: IssueBackupCredentials) -> ApiResult<MountCredentials> {
-        self.parts.mounts.issue(self.meta(), &host, Roles::BACKUP).await.map_err(|error| ApiError::conflict(error.text))
+        self.on_node(async move |parts| {
+            let issued = parts.mounts.issue(parts.meta(), &host, Roles::BACKUP).await;
+            issued.map_err(|error| ApiError::conflict(error.text))
+        })
+        .await
     }
 }
 

@@ -52,6 +52,7 @@ mod volume_trash;
 mod volumes;
 
 mod errors;
+pub mod node_parts;
 mod resources;
 pub mod trash;
 
@@ -68,19 +69,13 @@ use block_gateway::registries::Registries;
 use chunkserver::service::ChunkService;
 use client::meta::MetaClient;
 use client::object::Objects;
-use client::usage_reports::UsageReports;
 use crypto::secret::Secret;
 use http::HeaderMap;
 use mirror::context::SiteContext;
 use node::gateways::cold_data::ColdService;
-use node::gateways::credentials::CredentialsFiles;
 use node::gateways::drill_port::DrillPort;
 use node::gateways::reactors::ClientStack;
 use node::gateways::tree_restore::TreeRestorer;
-use node::membership::hosts::MountIssuer;
-use node::membership::root_keys::RootKeys;
-use node::membership::service::NodeService;
-use platform::net::Listener;
 use platform::reactor::remote::Remote;
 use proto::ask;
 use s3_gateway::accounts::peer::Peer;
@@ -89,27 +84,23 @@ use s3_gateway::gateway::Gateway;
 use s3_gateway::migration::job::MigrationJobs;
 use telemetry::audit_log::readers::LogReaders;
 
+use self::node_parts::NodeParts;
 use super::metrics::process::ReactorReport;
 use super::monitor::Monitor;
-use super::monitor::reporter::{Reporter, ServerParts};
 use crate::ledger::archive::LedgerArchive;
 use crate::listener::api::{AdminApi, Admitted, Dispatch};
 use crate::listener::console::Console;
 use crate::listener::tls::AdminTls;
-use crate::monitor::readiness::ReadinessWatch;
 
-/// The parts of a process that the handlers work with.
+/// The parts of a process that the handlers work with, on the reactor of the admin API.
 pub struct AdminParts {
     /// The address on which S3 listens.
     pub s3: String,
     pub gateway: Rc<Gateway>,
     pub stores: ChunkService,
-    /// The service for other nodes; `None` unless this process is a cluster node.
-    pub node_service: Option<NodeService>,
-    /// `None` in `bixi dev`, whose metaservers are other processes.
-    pub root_keys: Option<RootKeys>,
-    pub credentials: CredentialsFiles,
-    pub mounts: MountIssuer,
+    pub node: Remote<Rc<NodeParts>>,
+    /// The metadata client of reactor 0.
+    pub first: Remote<MetaClient>,
     /// The number of metadata replicas at startup.
     pub metadata_copies: usize,
     /// The default retention of buckets and volumes in the trash.
@@ -128,32 +119,27 @@ pub struct AdminParts {
     pub site: Rc<SiteContext>,
     pub drill_port: DrillPort,
     pub cold: ColdService,
-    pub usage_reports: UsageReports,
     /// Only the operator learns the names of tenants and of what they own, and the paths of disks.
     pub is_private: bool,
     /// The bearer token with which a scraper gets all metrics although the port is private.
     pub metrics_token: Option<Secret<String>>,
-    /// The client stacks of reactors 1 and up.
-    pub others: Vec<Remote<ClientStack>>,
+    /// The client stacks of all reactors, in their order.
+    pub stacks: Vec<Remote<ClientStack>>,
 }
 
 impl AdminParts {
-    /// Serves the admin API in a task.
-    pub fn spawn(self, listener: Listener, tls: Option<AdminTls>, connections_max: usize) {
+    /// Starts the background workers on this reactor, and returns the API for [`NodeParts::serve`].
+    pub fn start(self, tls: Option<AdminTls>) -> Remote<Rc<AdminApi>> {
         let platform = self.gateway.platform.clone();
         let objects = self.gateway.objects.clone();
-        objects.blobs().follow_policy();
         objects.run_transitions();
         let gateway = self.gateway.clone();
-        self.spawn_reporter(listener.local_addr());
-        platform.spawn_worker(self.credentials.clone());
-        platform.spawn_worker(ReadinessWatch { meta: self.registries.meta().clone(), gateway: gateway.clone() });
         platform.spawn_worker(LedgerArchive::new(objects));
         self.monitor.watch_damage(self.site.volumes.clone());
         let backups = BackupContext::new(&self.site, gateway.config.outbound_tls.clone());
         ::remotes::leasing::start(&backups, ::remotes::remote::times::RetryTimes::default());
         let console = Console::new(&gateway, console::FILES, self.s3_url());
-        let host_renewals = self.node_service.as_ref().map(|node| Rc::clone(&node.host_renewals));
+        let first = self.first.clone();
         let parts = Rc::new(self);
         let migrations = Rc::default();
         let cold_rates = Rc::default();
@@ -183,32 +169,7 @@ impl AdminParts {
                 Ok(response)
             })
         });
-        let api = Rc::new(AdminApi::new(gateway, console, dispatch, tls));
-        if let Some(handler) = host_renewals {
-            handler.get_or_init(|| crate::listener::host_renewals::handler(Rc::clone(&api)));
-        }
-        let serving = crate::listener::serve(api, listener, connections_max);
-        platform.tasks().spawn(async move {
-            let Err(error) = serving.await;
-            panic!("the admin API is not served any more: {error}: {:?}", std::error::Error::source(&error));
-        });
-    }
-
-    fn spawn_reporter(&self, admin: String) {
-        let stores = self.stores.clone();
-        let gateway = Some(self.gateway.clone());
-        let volumes = Some(self.registries.clone());
-        let monitor = Some(Rc::clone(&self.monitor));
-        let parts = ServerParts {
-            admin,
-            stores,
-            gateway,
-            volumes,
-            monitor,
-            cold: Some(self.cold.clone()),
-            ..ServerParts::default()
-        };
-        self.gateway.platform.spawn_worker(Reporter::of_server(self.registries.meta(), parts));
+        Remote::new(&platform, Rc::new(AdminApi::new(gateway, console, dispatch, first, tls)))
     }
 
     /// The URL at which clients reach S3.
@@ -227,7 +188,7 @@ struct AdminCall {
     restorer: Rc<TreeRestorer>,
     damage_searches: Rc<damage::DamageSearches>,
     log_readers: LogReaders,
-    /// What each of the other reactors reported last.
+    /// What each reactor reported last.
     last_reports: Rc<RefCell<BTreeMap<usize, ReactorReport>>>,
     route: &'static Route,
     caller: Identity,
@@ -242,6 +203,15 @@ impl AdminCall {
 
     fn objects(&self) -> &Objects {
         &self.parts.gateway.objects
+    }
+
+    /// Runs `work` on reactor 0, with the parts that stay there.
+    async fn on_node<T: Send, F>(&self, work: impl FnOnce(Rc<NodeParts>) -> F + Send + 'static) -> ApiResult<T>
+    where
+        F: Future<Output = ApiResult<T>> + 'static,
+    {
+        let done = self.parts.node.call(self.meta().platform(), work).await;
+        done.map_err(|_| ApiError::unavailable("the server is stopping"))?
     }
 
     /// Refuses what the cluster can do only after its upgrade is finalized.

@@ -61,7 +61,7 @@ impl Handle<GetMetrics> for AdminCall {
         let mut page = Page(self.parts.gateway.metrics.get().render());
         process::write_work(&mut page, self.meta(), &reactors);
         process::write_reader(&mut page, self.objects().blobs().reader(), &reactors);
-        process::write_cold_cache(&mut page, &self.parts.cold.cache_status());
+        process::write_cold_cache(&mut page, &self.parts.cold.cache_status(self.meta().platform()).await);
         process::write_stores(&mut page, &stores);
         process::write_volumes(&mut page, &volumes);
         process::write_traces(&mut page, self.parts.gateway.config.traces.as_ref());
@@ -92,16 +92,14 @@ impl AdminCall {
     /// A reactor that hangs appears with its last report, so that sums of counters do not fall.
     async fn reactor_reports(&self) -> Vec<ReactorReport> {
         let platform = self.meta().platform();
-        let others = self.parts.others.iter().enumerate().map(async |(index, other)| {
-            let queued = other.reactor().queue_len() as u64;
+        let reports = self.parts.stacks.iter().enumerate().map(async |(index, stack)| {
+            let queued = stack.reactor().queue_len() as u64;
             let report = async |stack: ClientStack| ReactorReport::of(&stack.meta, &stack.chunks.reader);
-            let report = platform.clock().timeout(SCRAPE_TIMEOUT, other.call(platform, report)).await;
+            let report = platform.clock().timeout(SCRAPE_TIMEOUT, stack.call(platform, report)).await;
             let mut last = self.last_reports.borrow_mut();
             last.extend(report.ok().and_then(Result::ok).map(|report| (index, report)));
             ReactorReport { queued, ..last.get(&index).cloned().unwrap_or_default() }
         });
-        let queued = platform.reactor().queue_len() as u64;
-        let own = ReactorReport { queued, ..ReactorReport::of(self.meta(), self.objects().blobs().reader()) };
-        std::iter::once(own).chain(join_all(others).await).collect()
+        join_all(reports).await
     }
 }

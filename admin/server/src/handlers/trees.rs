@@ -65,11 +65,11 @@ impl Handle<GetTree> for AdminCall {
 impl Handle<IssueMountCredentials> for AdminCall {
     async fn handle(&self, request: IssueMountCredentials) -> ApiResult<MountCredentials> {
         self.require_direct().await?;
-        self.parts
-            .mounts
-            .issue(self.meta(), &request.host, Roles::MOUNT)
-            .await
-            .map_err(|error| ApiError::conflict(error.text))
+        self.on_node(async move |parts| {
+            let issued = parts.mounts.issue(parts.meta(), &request.host, Roles::MOUNT).await;
+            issued.map_err(|error| ApiError::conflict(error.text))
+        })
+        .await
     }
 }
 

@@ -9,6 +9,7 @@ use admin_api::node_addresses::{self, ADDRESSES_HEADER, NONCE_HEADER, PROOF_HEAD
 use admin_api::routes::{Access, NO_ROUTE, REGION, Route};
 use admin_api::sign_in::{LDAP_PATH, METHODS_PATH, OIDC_FINISH_PATH, OIDC_START_PATH};
 use bytes::Bytes;
+use client::meta::MetaClient;
 use crypto::hash::{hex_encode, hmac_sha256, sha256};
 use crypto::secret::Secret;
 use futures_util::future::LocalBoxFuture;
@@ -16,6 +17,7 @@ use http::request::Parts;
 use http::{HeaderMap, Request};
 use http_body_util::{BodyExt, Limited};
 use platform::fair_budget::Holder;
+use platform::reactor::remote::Remote;
 use s3_gateway::accounts::context::GlobalContext;
 use s3_gateway::accounts::peer::Peer;
 use s3_gateway::accounts::sender::Identity;
@@ -77,13 +79,29 @@ pub struct AdminApi {
     pub(super) tls: Option<AdminTls>,
     console: Console,
     dispatch: Dispatch,
+    /// The client that sends the process's heartbeats, whose answers name the admin ports of other nodes.
+    first: Remote<MetaClient>,
     verifier: Verifier,
     polls: RecentPolls,
 }
 
 impl AdminApi {
-    pub fn new(gateway: Rc<Gateway>, console: Console, dispatch: Dispatch, tls: Option<AdminTls>) -> AdminApi {
-        AdminApi { gateway, tls, console, dispatch, verifier: Verifier::new(REGION), polls: RecentPolls::default() }
+    pub fn new(
+        gateway: Rc<Gateway>,
+        console: Console,
+        dispatch: Dispatch,
+        first: Remote<MetaClient>,
+        tls: Option<AdminTls>,
+    ) -> AdminApi {
+        AdminApi {
+            gateway,
+            tls,
+            console,
+            dispatch,
+            first,
+            verifier: Verifier::new(REGION),
+            polls: RecentPolls::default(),
+        }
     }
 
     /// Responds to one request. `needs_tls` means that it arrived in plain text although TLS is required for everything
@@ -196,7 +214,7 @@ impl AdminApi {
             }
             ("GET", node_addresses::PATH) => {
                 let (_, signature) = self.authenticate(parts).await?;
-                Ok(self.with_node_addresses(NoContent.encode(204), parts, signature))
+                Ok(self.with_node_addresses(NoContent.encode(204), parts, signature).await)
             }
             _ => self.call_route(parts, incoming).await,
         }
@@ -213,7 +231,7 @@ impl AdminApi {
             if is_tenant && len_max > BODY_MAX { Some(self.reserve(parts, holder, len_max).await?) } else { None };
         let body = self.read_body(incoming, len_max).await?;
         let encoded = self.execute(parts, permitted, signature.as_ref(), body).await?;
-        Ok(self.with_node_addresses(encoded, parts, signature))
+        Ok(self.with_node_addresses(encoded, parts, signature).await)
     }
 
     fn authorize(&self, parts: &Parts, identity: &Identity) -> ApiResult<Admitted> {
@@ -248,11 +266,17 @@ impl AdminApi {
     }
 
     /// The response, with the headers of [`node_addresses`] if a signed request has asked for them.
-    fn with_node_addresses(&self, encoded: Encoded, parts: &Parts, signature: Option<Signature>) -> AdminResponse {
+    async fn with_node_addresses(
+        &self,
+        encoded: Encoded,
+        parts: &Parts,
+        signature: Option<Signature>,
+    ) -> AdminResponse {
         let mut response = response::encoded(encoded);
         let nonce = parts.headers.get(NONCE_HEADER).and_then(|value| value.to_str().ok());
         if let Some((nonce, Signature { secret, .. })) = nonce.zip(signature) {
-            let addresses = self.gateway.objects.meta().admin_addresses().join(",");
+            let known = self.first.call(&self.gateway.platform, async |first| first.admin_addresses()).await;
+            let addresses = known.unwrap_or_default().join(",");
             let proof = hmac_sha256(secret.expose().as_bytes(), &[proven_text(nonce, &addresses).as_bytes()]);
             s3_gateway::protocol::headers::set(response.headers_mut(), ADDRESSES_HEADER, &addresses);
             s3_gateway::protocol::headers::set(response.headers_mut(), PROOF_HEADER, &hex_encode(&proof));

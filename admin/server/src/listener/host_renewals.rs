@@ -12,6 +12,8 @@ use admin_api::routes::Request as _;
 use admin_api::trees::IssueMountCredentials;
 use admin_api::volumes::IssueHostCredentials;
 use http::request::Parts;
+use platform::Platform;
+use platform::reactor::remote::Remote;
 use proto::members::RenewHost;
 use proto::service::{Answer, Done, Request, class, code};
 use rpc::call::{Handler, Reply};
@@ -23,17 +25,24 @@ const PATHS: [&str; 3] =
     [IssueHostCredentials::ROUTE.path, IssueMountCredentials::ROUTE.path, IssueBackupCredentials::ROUTE.path];
 const HEADERS_MAX: usize = 16;
 
-pub fn handler(api: Rc<AdminApi>) -> Handler {
+/// Serves the requests that arrive on the reactor of `platform` on that of `api`.
+pub fn handler(platform: &Platform, api: Remote<Rc<AdminApi>>) -> Handler {
+    let platform = platform.clone();
     Rc::new(move |call| {
-        let api = Rc::clone(&api);
+        let platform = platform.clone();
+        let api = api.clone();
         Box::pin(async move {
             let Request::RenewHost(ask) = call.body else {
                 return Reply::failed(class::GIVE_UP, code::BAD_REQUEST, "not a host's request for a certificate");
             };
-            match async { api.respond_to_host(head_of(&ask)?, ask.body.clone()).await }.await {
-                Ok(payload) => Reply { answer: Answer::Data(Done::default()), payload },
-                Err(error) if error.status == 403 => Reply::failed(class::GIVE_UP, code::NOT_PERMITTED, error.message),
-                Err(error) => Reply::failed(class::ELSEWHERE, code::OTHER, error.message),
+            let respond = async move |api: Rc<AdminApi>| api.respond_to_host(head_of(&ask)?, ask.body.clone()).await;
+            match api.call(&platform, respond).await {
+                Ok(Ok(payload)) => Reply { answer: Answer::Data(Done::default()), payload },
+                Ok(Err(error)) if error.status == 403 => {
+                    Reply::failed(class::GIVE_UP, code::NOT_PERMITTED, error.message)
+                }
+                Ok(Err(error)) => Reply::failed(class::ELSEWHERE, code::OTHER, error.message),
+                Err(ended) => Reply::failed(class::ELSEWHERE, code::OTHER, ended.to_string()),
             }
         })
     })

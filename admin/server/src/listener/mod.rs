@@ -40,9 +40,11 @@ use http::HeaderValue;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use platform::Platform;
 use platform::clock::Instant;
 use platform::connection_limiter::{ConnectionLimiter, Permit};
 use platform::net::{Listener, NetError, Stream};
+use platform::reactor::remote::Remote;
 use s3_gateway::accounts::peer::Peer;
 use s3_gateway::body::request_body::RequestBody;
 use s3_gateway::gateway::Gateway;
@@ -57,17 +59,36 @@ const LIFETIME: Duration = Duration::from_secs(300);
 /// How long it waits for its client's next request.
 const IDLE: Duration = Duration::from_secs(30);
 
-/// Serves the admin API until the listener breaks, `connections_max` clients at once.
+/// Accepts clients until the listener breaks, `connections_max` at once, and serves them on the reactor of `api`.
+///
+/// Call it on reactor 0, so that a process whose metadata replica hangs passes no health check.
 #[boxed(?Send)]
-pub async fn serve(api: Rc<AdminApi>, listener: Listener, connections_max: usize) -> Result<Infallible, NetError> {
-    let platform = api.gateway.platform.clone();
+pub async fn serve(
+    platform: Platform,
+    api: Remote<Rc<AdminApi>>,
+    listener: Listener,
+    connections_max: usize,
+) -> Result<Infallible, NetError> {
     let limiter = ConnectionLimiter::new(connections_max);
     loop {
         let stream = listener.accept().await?;
-        if let Some(permit) = limiter.enter(platform.clock().now()) {
-            platform.tasks().spawn(serve_connection(api.clone(), stream, permit)).detach();
+        let Some(permit) = limiter.enter(platform.clock().now()) else { continue };
+        if let Some(api) = api.local(&platform) {
+            spawn_connection(api, stream, permit);
+            continue;
         }
+        let detached = stream.detach();
+        let take_over = async move |api| match detached.and_then(|stream| stream.attach()) {
+            Ok(stream) => spawn_connection(api, stream, permit),
+            Err(error) => tracing::warn!(%error, "an admin connection could not move to its reactor"),
+        };
+        // While that reactor hangs, further clients wait in the kernel's queue and take no descriptors.
+        _ = api.call(&platform, take_over).await;
     }
+}
+
+fn spawn_connection(api: Rc<AdminApi>, stream: Stream, permit: Permit) {
+    api.gateway.platform.tasks().spawn(serve_connection(Rc::clone(&api), stream, permit)).detach();
 }
 
 async fn serve_connection(api: Rc<AdminApi>, stream: Stream, permit: Permit) {

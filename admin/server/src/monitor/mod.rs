@@ -7,6 +7,7 @@
 //! Each process with an admin API has a monitor and keeps its own history, so it can answer without a quorum.
 
 pub mod assessor;
+pub mod local_state;
 pub mod readiness;
 pub mod reporter;
 pub mod roll_call;
@@ -40,17 +41,16 @@ use client::meta::{MetaClient, MetaError};
 use client::volume::VolumeContext;
 use futures_util::future::{Either, select};
 use platform::clock::Instant;
-use platform::disk::Disk;
+use platform::reactor::remote::Remote;
 use platform::worker::{Next, StepResult, Worker};
 use proto::ask::{self, ClusterView};
 use proto::level;
 use proto::query::health::AskHealth;
-use proto::query::health::StoppedReplica;
 use proto::service::code;
 use tokio::sync::{Mutex, OnceCell};
 
-use self::assessor::Assessor;
-use self::history_file::HistoryFile;
+use self::assessor::{Assessor, Memory};
+use self::local_state::LocalState;
 use self::survey::Survey;
 use self::uncertainty::Uncertainty;
 
@@ -72,32 +72,25 @@ const SAVE_PERIOD: Duration = Duration::from_secs(60);
 /// Feeds the [`Assessor`] and stores what it remembers.
 pub struct Monitor {
     meta: MetaClient,
-    file: HistoryFile,
+    local: Remote<Rc<LocalState>>,
     /// Loaded on first use, so that it does not delay the start.
     assessor: OnceCell<RefCell<Assessor>>,
     /// Held during an observation, so that an older answer never replaces a newer one.
     observing: Mutex<()>,
     /// When the last observation for a request began. Requests that came before share it.
     observed: Cell<Instant>,
-    /// Lists the replicas of this process that have stopped.
-    stopped_replicas: Box<dyn Fn() -> Vec<StoppedReplica>>,
 }
 
 impl Monitor {
-    /// Starts its worker. `directories` lists where the history may be kept.
-    pub fn start(
-        meta: &MetaClient,
-        directories: impl Fn() -> Vec<Disk> + 'static,
-        stopped_replicas: impl Fn() -> Vec<StoppedReplica> + 'static,
-    ) -> Rc<Monitor> {
+    /// Starts its worker, on the reactor of `meta`.
+    pub fn start(meta: &MetaClient, local: Remote<Rc<LocalState>>) -> Rc<Monitor> {
         let platform = meta.platform();
         let monitor = Rc::new(Monitor {
             meta: meta.clone(),
-            file: HistoryFile::new(platform, directories),
+            local,
             assessor: OnceCell::new(),
             observing: Mutex::new(()),
             observed: Cell::new(Instant(0)),
-            stopped_replicas: Box::new(stopped_replicas),
         });
         platform.spawn_worker(Watch { monitor: Rc::clone(&monitor), saved: platform.clock().now() });
         monitor
@@ -116,10 +109,6 @@ impl Monitor {
         self.meta.platform().spawn_worker(DamageWatch::new(volumes, is_due));
     }
 
-    fn stopped_replicas(&self) -> Vec<StoppedReplica> {
-        (self.stopped_replicas)()
-    }
-
     /// The overview after a new observation. The leader collects the nodes' reports of stopped replicas. While there is no
     /// leader, this process asks the machines of the voters itself.
     pub async fn overview(&self) -> Overview {
@@ -130,7 +119,8 @@ impl Monitor {
         }
         let voters = assessor.borrow().survey().voters.clone();
         let mut stopped = roll_call::stopped_replicas(&self.meta, &voters).await;
-        stopped.extend(self.stopped_replicas().into_iter().map(|replica| (self.meta.name().to_owned(), replica)));
+        let own = self.local.call(self.meta.platform(), async |local| local.stopped_replicas()).await;
+        stopped.extend(own.into_iter().flatten().map(|replica| (self.meta.name().to_owned(), replica)));
         overview.findings.retain(|found| found.code != "replica_damaged");
         let found = Vec::from_iter(stopped.iter().map(|(machine, one)| findings::of_replica(machine, one, false)));
         if let Some(first) = found.first() {
@@ -143,7 +133,11 @@ impl Monitor {
 
     /// The assessor as of the last observation.
     pub async fn last(&self) -> &RefCell<Assessor> {
-        self.assessor.get_or_init(async || RefCell::new(self.file.load().await)).await
+        let load = async || {
+            let loaded = self.local.call(self.meta.platform(), async |local| local.history.load().await).await;
+            RefCell::new(loaded.unwrap_or_else(|_| Assessor::new(Memory::default())))
+        };
+        self.assessor.get_or_init(load).await
     }
 
     /// The assessor after a new observation. During an outage it returns at once and leaves the retries to the worker.
@@ -191,7 +185,8 @@ impl Monitor {
 
     pub async fn save(&self) {
         let memory = self.last().await.borrow().memory().clone();
-        self.file.save(memory).await;
+        // Reactor 0 ends only with the process.
+        _ = self.local.call(self.meta.platform(), async move |local| local.history.save(memory).await).await;
     }
 
     async fn observe(&self, ask: AskHealth) {

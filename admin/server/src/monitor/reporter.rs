@@ -9,7 +9,7 @@ use block_gateway::registries::Registries;
 use chunkserver::service::ChunkService;
 use chunkserver::store::status::StoreStatus;
 use client::meta::MetaClient;
-use futures_util::future::{OptionFuture, join};
+use futures_util::future::{OptionFuture, join3};
 use node::gateways::cold_data::ColdService;
 use platform::Platform;
 use platform::clock::Instant;
@@ -25,6 +25,8 @@ use proto::space::DirectorySpace;
 use s3_gateway::gateway::Gateway;
 use types::ids::StoreId;
 use types::latency::{Histogram, LastMinute};
+
+use super::local_state::LocalState;
 
 const PERIOD: Duration = Duration::from_secs(1);
 /// A report waits this long for the measurements of the directories. One that takes longer goes with the next report.
@@ -46,7 +48,7 @@ pub struct ServerParts {
     pub volumes: Option<Registries>,
     pub cold: Option<ColdService>,
     /// Knows which replicas of this process have stopped.
-    pub monitor: Option<Rc<super::Monitor>>,
+    pub local: Option<Rc<LocalState>>,
 }
 
 /// The worker that sends health reports.
@@ -80,12 +82,13 @@ impl Reporter {
     }
 
     async fn server_report(&mut self) -> Option<ServerReport> {
-        let ServerParts { stores, volumes, .. } = self.server.as_ref()?;
+        let ServerParts { stores, volumes, cold, .. } = self.server.as_ref()?;
         // These are awaited together, so that a reactor that hangs delays the report only once.
         let unsealed = OptionFuture::from(volumes.as_ref().map(Registries::unsealed_bytes));
-        let (statuses, unsealed_bytes) = join(stores.statuses(self.meta.platform()), unsealed).await;
+        let cold = OptionFuture::from(cold.as_ref().map(|cold| cold.report(self.meta.platform())));
+        let (statuses, unsealed_bytes, cold_node) = join3(stores.statuses(self.meta.platform()), unsealed, cold).await;
         let stores = self.store_reports(statuses).await;
-        let ServerParts { address, admin, gateway, cold, monitor, .. } = self.server.as_ref()?;
+        let ServerParts { address, admin, gateway, local, .. } = self.server.as_ref()?;
         let [node_certificate_s, authority_certificate_s] = self.meta.peers().tls().map_or([0; 2], MutualTls::expiry_s);
         Some(ServerReport {
             node: self.meta.name().to_owned(),
@@ -102,8 +105,8 @@ impl Reporter {
             stores,
             used_keys: gateway.iter().flat_map(|s3| s3.directory.take_used_account_keys()).collect(),
             unsealed_volume_bytes: unsealed_bytes.unwrap_or(0),
-            cold_node: cold.as_ref().map(ColdService::report),
-            stopped_replicas: monitor.iter().flat_map(|monitor| monitor.stopped_replicas()).collect(),
+            cold_node,
+            stopped_replicas: local.iter().flat_map(|local| local.stopped_replicas()).collect(),
             failing_worker: longest_failing_worker(self.meta.platform()),
         })
     }

@@ -1,12 +1,13 @@
-//! Moves a connection to another reactor, with its TLS session if it has one.
+//! Moves a listener to another reactor, or a connection with its TLS session if it has one.
 
 use std::io;
 
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio_rustls::TlsStream;
 
 use super::read_buffer::ReadBuffer;
-use super::{Stream, StreamKind};
+use super::{Listener, ListenerKind, Stream, StreamKind};
+use crate::local_socket::LocalListener;
 
 /// A connection on its way to another reactor.
 pub struct DetachedStream {
@@ -26,6 +27,46 @@ struct TlsSession(Box<TlsStream<ReadBuffer>>);
 
 // SAFETY: only a simulated stream is bound to its thread, and this holds a `StreamKind::Memory`. The rest is `Send`.
 unsafe impl Send for TlsSession {}
+
+/// A listener on its way to another reactor. The kernel queues its connections meanwhile.
+pub struct DetachedListener {
+    sockets: ListeningSockets,
+    local: String,
+}
+
+enum ListeningSockets {
+    Tcp(Vec<std::net::TcpListener>),
+    Local(std::os::unix::net::UnixListener, LocalListener),
+}
+
+impl Listener {
+    /// Deregisters the listener from this reactor, so that it can be sent to another one. A simulated one cannot move.
+    pub fn detach(self) -> io::Result<DetachedListener> {
+        let sockets = match self.kind {
+            ListenerKind::Tcp(listeners) => {
+                ListeningSockets::Tcp(listeners.into_iter().map(TcpListener::into_std).collect::<Result<_, _>>()?)
+            }
+            ListenerKind::Local { listener, _file: file } => ListeningSockets::Local(listener.into_std()?, file),
+            ListenerKind::Simulated(_) => return Err(io::ErrorKind::Unsupported.into()),
+        };
+        Ok(DetachedListener { sockets, local: self.local })
+    }
+}
+
+impl DetachedListener {
+    /// Registers it with the reactor of this thread.
+    pub fn attach(self) -> io::Result<Listener> {
+        let kind = match self.sockets {
+            ListeningSockets::Tcp(sockets) => {
+                ListenerKind::Tcp(sockets.into_iter().map(TcpListener::from_std).collect::<Result<_, _>>()?)
+            }
+            ListeningSockets::Local(socket, file) => {
+                ListenerKind::Local { listener: UnixListener::from_std(socket)?, _file: file }
+            }
+        };
+        Ok(Listener { kind, local: self.local })
+    }
+}
 
 impl Stream {
     /// Whether it can move to another reactor. Simulated streams and those in memory cannot.

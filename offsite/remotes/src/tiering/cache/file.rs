@@ -60,6 +60,13 @@ impl CacheDirectory {
         Ok(CacheDirectory { config, disk })
     }
 
+    /// Moves the directory, with its lock, to the reactor that calls the result.
+    pub fn for_other_reactor(self) -> impl FnOnce(&Platform) -> CacheDirectory + Send + use<> {
+        let CacheDirectory { config, disk } = self;
+        let shared = disk.map(|disk| disk.share());
+        move |platform| CacheDirectory { config, disk: shared.map(|disk| disk.open(platform)) }
+    }
+
     /// A file of another size, or without a label, begins empty. One of another cluster is left as it is.
     pub(super) async fn open_file(&self, cluster: ClusterId) -> Result<CacheFile, String> {
         let failed = |error: DiskError| describe(&error);

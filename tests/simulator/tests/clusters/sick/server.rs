@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use admin_server::monitor::Monitor;
+use admin_server::monitor::local_state::LocalState;
 use admin_server::monitor::readiness::ReadinessWatch;
 use block_gateway::nvme;
 use block_gateway::registries::Registries;
@@ -13,6 +14,7 @@ use node::gateways::{self, ChunkLayer};
 use node::startup::local_node::{LocalNode, NodeConfig};
 use node::startup::storage::Storage;
 use platform::Platform;
+use platform::reactor::remote::Remote;
 use platform::stop::Stop;
 use s3_gateway::gateway::Gateway;
 use simulator::hosts::site::NVME_PORT;
@@ -39,7 +41,8 @@ impl Server {
         let gateway = Rc::new(Gateway::new(&platform, objects.clone(), Default::default(), Stop::default()));
         platform.spawn_worker(ReadinessWatch { meta: meta.clone(), gateway: gateway.clone() });
         let replicas = storage.replicas.clone();
-        let monitor = Monitor::start(&meta, storage.working_disks(), move || replicas.stopped());
+        let local = LocalState::new(&platform, storage.working_disks(), move || replicas.stopped());
+        let monitor = Monitor::start(&meta, Remote::new(&platform, local));
         let stack = ClientStack { meta, chunks, objects };
         let registries = gateways::spawn_volumes(&stack, &[], &node.naming.node).await.expect("it runs");
         storage.node_service.as_ref().expect("a node").volumes.get_or_init(|| registries.forwarded_calls(4 << 20));
