@@ -3,6 +3,7 @@
 import concurrent.futures
 import contextlib
 import ctypes
+import http.client
 import json
 import os
 import pathlib
@@ -14,7 +15,9 @@ import pytest
 import procfs
 from harness import Server, boto3_client, noise, program, wait_for
 from identities import new_account
+from mounts import Tree
 from nbd import Nbd
+from nfs import Client, NfsServer, Op
 from test_nbd import MIB, Nbdserver
 
 pytestmark = pytest.mark.disk
@@ -156,6 +159,51 @@ def test_stores_lie_on_other_threads_than_the_metadata(server):
     if rings() == 0:
         pytest.skip("the kernel refuses io_uring")
     assert rings() == THREADS, "a reactor makes its ring when it opens its first disk"
+
+
+def processor_times(pid: int) -> dict[str, int]:
+    """The nanoseconds for which each reactor has run. Reactor 0 is the main thread."""
+    names = procfs.thread_names(pid) | {pid: "reactor-0"}
+    times = {names.get(thread, ""): int(text.split()[0]) for thread, text in procfs.thread_files(pid, "schedstat").items()}
+    return {name: time for name, time in times.items() if name.startswith("reactor-")}
+
+
+def share_of_main_thread(server, load) -> float:
+    """Its part of the processor time that all reactors take during `load`."""
+    before = processor_times(server.process.pid)
+    load()
+    added = {name: time - before[name] for name, time in processor_times(server.process.pid).items()}
+    return added["reactor-0"] / sum(added.values())
+
+
+def test_the_admin_api_and_nfs_are_not_served_on_the_thread_of_the_metadata(tmp_path):
+    """Neither request asks the metadata, so the main thread has only its periodic work."""
+    with NfsServer(tmp_path, "--threads", str(THREADS), dirs=1) as running:
+        admin, client = http.client.HTTPConnection(running.admin, timeout=60), Client(running)
+
+        def ask_admin() -> None:
+            for _ in range(3000):
+                admin.request("GET", "/health/live")
+                assert admin.getresponse().read() == b"live\n"
+
+        def ask_nfs() -> None:
+            for _ in range(3000):
+                client.rpc(Op.NULL)
+
+        assert share_of_main_thread(running, ask_admin) < 1 / 3
+        assert share_of_main_thread(running, ask_nfs) < 1 / 3
+
+
+def test_nfs_clients_on_different_reactors_see_each_others_writes(tmp_path):
+    with NfsServer(tmp_path, "--threads", str(THREADS), "--nfs-no-root-squash", dirs=1) as running, Tree(running) as tree:
+        clients = [Client(running, uid=0, source=f"127.0.0.{number}") for number in range(1, 2 * THREADS)]
+        file = clients[0].create(clients[0].mount(f"/{tree.name}"), "shared")
+        verifiers = set()
+        for number, writer in enumerate(clients):
+            verifiers.add(writer.write(file, 0, bytes([number])))
+            assert {reader.read(file) for reader in clients} == {bytes([number])}
+        assert len(verifiers) > 1, "each reactor has its own mount"
+        assert running.stop() == 0 and "took longer" not in running.log_tail()
 
 
 def test_by_default_there_is_a_reactor_for_each_core_that_the_process_may_use(tmp_path):

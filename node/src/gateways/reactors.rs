@@ -1,7 +1,8 @@
 //! The reactors of a server, and the client stack that each of them has.
 //!
-//! Reactor 0 is the thread that started the process. It runs the metadata replicas, accepts connections, serves the
-//! admin API and sends the disks' heartbeats.
+//! Reactor 0 is the thread that started the process. It runs the metadata replicas, accepts connections, and sends the
+//! disks' heartbeats and the health reports. With fewer than four reactors it also has the stores, the volumes, NFS, the
+//! admin API and some S3 connections. From four on, the others have those; [`platform::reactor`] says which.
 
 use std::time::Duration;
 
