@@ -6,6 +6,7 @@ use std::sync::Arc;
 use async_recursion::async_recursion as boxed;
 use platform::clock::Instant;
 use proto::plans::{DiskReport, Heartbeat, HeartbeatAck, WriteAdvice};
+use proto::rows::RedundancyRow;
 use proto::service::{Answer, Request};
 use proto::verdict::{SickParts, Sickness};
 
@@ -64,6 +65,18 @@ impl MetaClient {
         let mut writers = self.0.writers.borrow_mut();
         writers.retain(|writer| writer.strong_count() > 0);
         writers.push(writer);
+    }
+
+    /// The cluster's redundancy, as the answer to the last heartbeat named it.
+    pub fn redundancy(&self) -> Option<RedundancyRow> {
+        self.0.redundancy.get()
+    }
+
+    /// Sets it by hand, for a client that does not send heartbeats yet.
+    pub fn set_redundancy(&self, redundancy: Option<RedundancyRow>) {
+        if self.0.redundancy.replace(redundancy) != redundancy {
+            self.0.redundancy_changed.notify_waiters();
+        }
     }
 
     /// Returns when a heartbeat's answer names another redundancy than the one before.
@@ -137,9 +150,7 @@ impl MetaClient {
         } else {
             self.0.verdicts.borrow_mut().answers_without += 1;
         }
-        if self.0.redundancy.replace(ack.redundancy) != ack.redundancy {
-            self.0.redundancy_changed.notify_waiters();
-        }
+        self.set_redundancy(ack.redundancy);
         if !ack.chunks_to_release.is_empty() {
             let writers = Vec::from_iter(self.0.writers.borrow().iter().filter_map(Weak::upgrade));
             writers.iter().for_each(|writer| writer.release(&ack.chunks_to_release));

@@ -16,11 +16,18 @@ use super::txn::{Access, Txn};
 /// # Panics
 /// If the command has left its home.
 pub fn check(txn: &Txn<'_>, command: &Command) {
+    if let Some(offence) = offence(txn, command) {
+        panic!("{offence}");
+    }
+}
+
+pub(super) fn offence(txn: &Txn<'_>, command: &Command) -> Option<String> {
     let accesses = txn.take_accesses();
-    let Some(body) = command.body.as_ref().filter(|_| !accesses.is_empty()) else { return };
+    let body = command.body.as_ref().filter(|_| !accesses.is_empty())?;
     let home = body.rule().home;
     let name = full_name(body);
     let has_volumes = |partition| partitions::has_volumes(txn, partition).unwrap_or(true);
+    #[allow(clippy::disallowed_methods)]
     if std::env::var_os("BIXI_HOMES").is_some() {
         let parts: BTreeSet<Partition> = accesses.iter().filter_map(partition_of).collect();
         let named = parts.iter().all(|p| u32::from(p.0) == command.partition);
@@ -42,12 +49,11 @@ pub fn check(txn: &Txn<'_>, command: &Command) {
                 file.write_all(format!("{line}\n").as_bytes()).unwrap();
             }
         }
-        return;
+        return None;
     }
-    if let Some(Access { table, home: of_row, is_write }) = stray(home, &accesses, &has_volumes) {
-        let verb = if is_write { "changes" } else { "reads" };
-        panic!("{name} leaves its home, {home:?}: it {verb} a row of {table}, whose home is {of_row:?}");
-    }
+    let Access { table, home: of_row, is_write } = stray(home, &accesses, &has_volumes)?;
+    let verb = if is_write { "changes" } else { "reads" };
+    Some(format!("{name} leaves its home, {home:?}: it {verb} a row of {table}, whose home is {of_row:?}"))
 }
 
 /// The first access that `home` does not allow.

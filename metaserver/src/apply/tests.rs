@@ -511,6 +511,7 @@ mod counters;
 mod disks;
 mod expanded_chunks;
 mod finalizing;
+mod homes;
 mod imports;
 mod indexes;
 mod ledger;

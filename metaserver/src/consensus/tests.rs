@@ -1,6 +1,7 @@
 //! A member that is behind catches up from the leader's segments, or by a snapshot.
 
 mod group;
+mod replica_reads;
 mod round_trips;
 mod short_room;
 mod slow_elections;

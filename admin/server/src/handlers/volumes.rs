@@ -20,7 +20,6 @@ use proto::query::AskChunks;
 use proto::roles::Roles;
 use proto::rows::ChunkState;
 use proto::volume::{Format, Provisioning, Qos, SnapshotRow, VolumeChunk, VolumeRow};
-use types::ids::Partition;
 use types::names::ROOT_ACCOUNT;
 use types::volume::account_of;
 

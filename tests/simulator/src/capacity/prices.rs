@@ -5,8 +5,10 @@ use std::time::Duration;
 use platform::work::Work;
 
 pub fn price(work: Work) -> Duration {
-    if let Ok(text) = std::env::var(format!("PRICE_{work:?}")) {
-        return Duration::from_nanos(text.parse().unwrap_or(0));
+    static TEMP: [std::sync::OnceLock<Option<u64>>; 16] = [const { std::sync::OnceLock::new() }; 16];
+    #[allow(clippy::disallowed_methods)]
+    if let Some(ns) = TEMP[work as usize].get_or_init(|| std::env::var(format!("PRICE_{work:?}")).ok()?.parse().ok()) {
+        return Duration::from_nanos(*ns);
     }
     Duration::from_nanos(match work {
         Work::Poll => 500,

@@ -3,6 +3,7 @@
 //! Not among the library's own tests: those would compile all of a cluster a second time.
 
 mod alone;
+mod capacity;
 mod files;
 mod forwarding;
 mod hand_over;

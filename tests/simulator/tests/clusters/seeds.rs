@@ -64,6 +64,27 @@ fn processes_with_several_reactors_pass_while_reactors_stand_still() {
 }
 
 #[test]
+fn reads_at_all_replicas_are_linearizable_while_leaders_change() {
+    for seed in 0..3 {
+        assert!(
+            passes(seed, &Options { followers: true, ..Options::default() }).reached["replica answers a lookup"] > 50
+        );
+    }
+}
+
+#[test]
+fn injected_bugs_of_reads_at_replicas_are_found() {
+    use InjectedBug::{
+        ReadIndexAskedEarlier, ReadIndexNotAwaited, ReadIndexUnconfirmed, ReadOfTwoViews, ReplicaReadSkipsBuffer,
+    };
+    for bug in
+        [ReadIndexAskedEarlier, ReadIndexUnconfirmed, ReadIndexNotAwaited, ReadOfTwoViews, ReplicaReadSkipsBuffer]
+    {
+        is_found(bug, 20);
+    }
+}
+
+#[test]
 fn nodes_found_and_join_one_cluster_and_spread_its_voters_while_they_crash() {
     let options = Options { nodes: true, ..Options::default() };
     let reports: Vec<Report> = (0..6).map(|seed| passes(seed, &options)).collect();
