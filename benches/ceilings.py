@@ -23,6 +23,8 @@ from thread_limit import main_thread_held
 
 NODES, REACTORS = 3, 4
 WARM_SECONDS = 3
+# Of a core, for each client that sends GETs. They would otherwise fill the machine, and then no ratio counts.
+READER_SHARE = 0.08
 LOADS = {"get": "GET 4 KiB", "put": "PUT 4 KiB", "create": "create in a tree"}
 # Makes empty files in a directory of its own from several threads, until it is killed.
 CREATOR = """
@@ -72,13 +74,15 @@ def read(store: Store, load: str) -> Reading:
 
 
 @contextlib.contextmanager
-def clients(store: Store, load: str, concurrency: int) -> Iterator[None]:
-    """Loads every node, all in one bucket."""
+def clients(store: Store, load: str, concurrency: int) -> Iterator[list[int]]:
+    """Loads every node. GETs go to one bucket, and creates to one tree. Yields the process ids."""
+    pids = []
     with contextlib.ExitStack() as stack:
 
         def start(command: list[str]) -> None:
             client = stack.enter_context(subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
             stack.callback(client.kill)
+            pids.append(client.pid)
 
         bench = [store.client, "bench", "s3", f"--op={load}", f"--concurrency={concurrency}", "--keep"]
         if load == "get":
@@ -96,15 +100,17 @@ def clients(store: Store, load: str, concurrency: int) -> Iterator[None]:
                 start([sys.executable, "-c", CREATOR, str(place / place.name), str(concurrency)])
             else:
                 start([*bench, *store.flags, "--secs=600"])
-        yield
+        yield pids
 
 
 def measure(program: str, load: str, args: argparse.Namespace, during: Callable[[Store, int], None] | None = None) -> Figures:
     line = f"{shlex.quote(program)} --threads={REACTORS}"
     with stores.bixi(line, stores.Shape(NODES, 2), args.program, args.parent) as store, contextlib.ExitStack() as stack:
         leader = int(store.ask("status")["meta"]["leader"].removeprefix("n"))
-        stack.enter_context(clients(store, load, args.concurrency))
+        pids = stack.enter_context(clients(store, load, args.concurrency))
         time.sleep(WARM_SECONDS)
+        for pid in pids if load == "get" else []:
+            stack.enter_context(main_thread_held(pid, READER_SHARE))
         for process in store.processes if args.percent < 100 else []:
             stack.enter_context(main_thread_held(process.pid, args.percent / 100))
         time.sleep(1)

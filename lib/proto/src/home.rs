@@ -36,11 +36,9 @@ pub enum Home {
     Partition,
     /// Each group gets such commands, which use the rows of any of its partitions.
     Group,
-    /// It uses the rows of the root, and of no partition.
+    /// It uses the rows of the root, and of the partitions that stay there: partition 0, and those with volumes.
     Root,
-    /// It uses the rows of the root, and of partitions with volumes.
-    Volumes,
-    /// It is about a bucket or about a volume, and has the home that goes with that.
+    /// It is about one dataset. For a bucket its home is that bucket's partition, and for volumes or the accounts it is the root.
     Dataset,
     /// It uses rows of the root together with those of any partition. With several groups it has to be taken apart.
     Everywhere,

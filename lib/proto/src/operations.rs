@@ -64,10 +64,10 @@ operations! {
         InitCluster(rows::ClusterRow) = 10 => Home::Root, FIRST, MEMBERS, ALWAYS, NoDataset;
         RegisterSession(meta::RegisterSession) = 11 => Home::Group, FIRST, PROCESSES, ALWAYS, NoDataset;
         EndSession(meta::EndSession) = 12 => Home::Group, FIRST, LEADER, ALWAYS, NoDataset;
-        RegisterDisk(rows::DiskRow) = 13 => Home::Root, FIRST, MEMBERS, ALWAYS, NoDataset;
-        LoseDisk(meta::LoseDisk) = 14 => Home::Root, FIRST, LEADER, ALWAYS, NoDataset;
+        RegisterDisk(rows::DiskRow) = 13 => Home::Everywhere, FIRST, MEMBERS, ALWAYS, NoDataset;
+        LoseDisk(meta::LoseDisk) = 14 => Home::Everywhere, FIRST, LEADER, ALWAYS, NoDataset;
         DrainDisks(members::DrainDisks) = 23 => Home::Root, FIRST, MEMBERS, ALWAYS, NoDataset;
-        RemoveDisk(members::RemoveDisk) = 24 => Home::Root, FIRST, MEMBERS, ALWAYS, NoDataset;
+        RemoveDisk(members::RemoveDisk) = 24 => Home::Everywhere, FIRST, MEMBERS, ALWAYS, NoDataset;
         SetRedundancy(members::SetRedundancy) = 25 => Home::Root, level::TRANSCODE, MEMBERS, ALWAYS, NoDataset;
         SetRepairShare(background::SetRepairShare) = 155 => Home::Root, level::REPAIR_SHARE, GATEWAY, ALWAYS, NoDataset;
         SetCompression(crate::rows::Compression) = 157 => Home::Root, level::COMPRESSION, GATEWAY, ALWAYS, NoDataset;
@@ -139,7 +139,7 @@ operations! {
         UpdateObject(version::UpdateObject) = 94 as body => Home::Partition, level::S3_SETTINGS, GATEWAY, ALWAYS,
             Bucket(body.target.bucket());
         Transition(version::Transition) = 96 as body => Home::Partition, level::S3_SETTINGS, GATEWAY, GROWS, Bucket(body.target.bucket());
-        SetQuota(bucket::SetQuota) = 92 as body => Home::Partition, level_of_quota(body), GATEWAY, ALWAYS, effects_of_quota(body);
+        SetQuota(bucket::SetQuota) = 92 as body => home_of_quota(body), level_of_quota(body), GATEWAY, ALWAYS, effects_of_quota(body);
         SetClass(class::SetClass) = 97 as body
             => Home::Root, if body.device() == DeviceClass::Unknown { level::S3_SETTINGS } else { level::DEVICE_CLASSES }, GATEWAY, ALWAYS,
             NoDataset;
@@ -167,54 +167,54 @@ operations! {
         PurgeBucket(trash::PurgeBucket) = 52 as body => Home::Partition, FIRST, MEMBERS, ALWAYS,
             Bucket(body.bucket()).removing(Removal::FromTrash);
         PurgePage(trash::PurgePage) = 53 => Home::Partition, FIRST, LEADER, ALWAYS, NoDataset;
-        TrashVolume(trash::TrashVolume) = 54 as body => Home::Volumes, level::VOLUME_TRASH, MEMBERS, ALWAYS,
+        TrashVolume(trash::TrashVolume) = 54 as body => Home::Root, level::VOLUME_TRASH, MEMBERS, ALWAYS,
             VolumeNamed(&body.name).removing(Removal::Dataset);
-        RestoreVolume(trash::RestoreVolume) = 55 as body => Home::Volumes, level::VOLUME_TRASH, MEMBERS, ALWAYS,
+        RestoreVolume(trash::RestoreVolume) = 55 as body => Home::Root, level::VOLUME_TRASH, MEMBERS, ALWAYS,
             Volume(body.volume()).mirroring(Mirrored::Outcome);
-        GiveUpVolume(trash::GiveUpVolume) = 56 as body => Home::Volumes, level::VOLUME_TRASH, MEMBERS, ALWAYS,
+        GiveUpVolume(trash::GiveUpVolume) = 56 as body => Home::Root, level::VOLUME_TRASH, MEMBERS, ALWAYS,
             Volume(body.volume()).removing(Removal::FromTrash);
         // Keys of encrypted objects.
-        ChangeKmsKey(encryption::ChangeKmsKey) = 110 as body => Home::Root, level::S3_SETTINGS, GATEWAY, ALWAYS,
+        ChangeKmsKey(encryption::ChangeKmsKey) = 110 as body => home_of_kms_key(body), level::S3_SETTINGS, GATEWAY, ALWAYS,
             effects_of_kms_key(body);
         UseRootKey(root_key::UseRootKey) = 133 => Home::Root, level::ROOT_KEY_ROTATION, GATEWAY, ALWAYS, NoDataset;
         RewrapKeys(root_key::RewrapKeys) = 134 => Home::Root, level::ROOT_KEY_ROTATION, LEADER, ALWAYS, NoDataset;
         // Volumes.
         CreateVolume(volume::CreateVolume) = 60 as body
-            => Home::Volumes, if body.stays_plain { level::COMPRESSION } else { level::VOLUMES }, MEMBERS, ALWAYS,
+            => Home::Root, if body.stays_plain { level::COMPRESSION } else { level::VOLUMES }, MEMBERS, ALWAYS,
             NoDataset.mirroring(Mirrored::Outcome).storing_key(&body.encryption);
-        DeleteVolume(volume::DeleteVolume) = 61 as body => Home::Volumes, FIRST, MEMBERS, ALWAYS,
+        DeleteVolume(volume::DeleteVolume) = 61 as body => Home::Root, FIRST, MEMBERS, ALWAYS,
             VolumeNamed(&body.name).removing(Removal::Dataset);
-        PurgeVolume(volume::PurgeVolume) = 62 => Home::Volumes, FIRST, LEADER, ALWAYS, NoDataset;
-        ResizeVolume(volume::ResizeVolume) = 63 as body => Home::Volumes, FIRST, AND_HOSTS, ALWAYS, VolumeNamed(&body.name);
-        AttachVolume(volume::AttachVolume) = 64 as body => Home::Volumes, level_of_stripes(body.replays_stripes), AND_HOSTS, ALWAYS,
+        PurgeVolume(volume::PurgeVolume) = 62 => Home::Root, FIRST, LEADER, ALWAYS, NoDataset;
+        ResizeVolume(volume::ResizeVolume) = 63 as body => Home::Root, FIRST, AND_HOSTS, ALWAYS, VolumeNamed(&body.name);
+        AttachVolume(volume::AttachVolume) = 64 as body => Home::Root, level_of_stripes(body.replays_stripes), AND_HOSTS, ALWAYS,
             if body.for_mirror || body.for_maintenance { Changes::BackgroundOwner(body) } else { VolumeNamed(&body.name) };
-        DetachVolume(volume::DetachVolume) = 65 => Home::Volumes, FIRST, AND_HOSTS, ALWAYS, NoDataset;
-        TakeChunks(volume::TakeChunks) = 66 as body => Home::Volumes, level_of_stripes(body.is_for_striped_changes), AND_HOSTS, ALWAYS,
+        DetachVolume(volume::DetachVolume) = 65 => Home::Root, FIRST, AND_HOSTS, ALWAYS, NoDataset;
+        TakeChunks(volume::TakeChunks) = 66 as body => Home::Root, level_of_stripes(body.is_for_striped_changes), AND_HOSTS, ALWAYS,
             NoDataset;
-        Checkpoint(volume::Checkpoint) = 67 as body => Home::Volumes, level_of_stripes(body.stripes_from_order.is_some()), AND_HOSTS,
+        Checkpoint(volume::Checkpoint) = 67 as body => Home::Root, level_of_stripes(body.stripes_from_order.is_some()), AND_HOSTS,
             ALWAYS, NoDataset;
-        WantSnapshot(volume::WantSnapshot) = 68 as body => Home::Volumes, level::SNAPSHOTS, MEMBERS, ALWAYS, VolumeNamed(&body.name);
-        TakeSnapshot(volume::TakeSnapshot) = 69 as body => Home::Volumes, level::SNAPSHOTS, AND_HOSTS, ALWAYS,
+        WantSnapshot(volume::WantSnapshot) = 68 as body => Home::Root, level::SNAPSHOTS, MEMBERS, ALWAYS, VolumeNamed(&body.name);
+        TakeSnapshot(volume::TakeSnapshot) = 69 as body => Home::Root, level::SNAPSHOTS, AND_HOSTS, ALWAYS,
             if body.request == 0 { VolumeNamed(&body.name) } else { NoDataset };
-        DeleteSnapshot(volume::DeleteSnapshot) = 70 as body => Home::Volumes, level::SNAPSHOTS, MEMBERS, ALWAYS,
+        DeleteSnapshot(volume::DeleteSnapshot) = 70 as body => Home::Root, level::SNAPSHOTS, MEMBERS, ALWAYS,
             if body.trashed == 0 { VolumeNamed(&body.name) } else { Volume(VolumeId(body.trashed)) }
                 .removing(Removal::Snapshot(&body.snapshot));
-        CloneVolume(volume::CloneVolume) = 71 => Home::Volumes, level::SNAPSHOTS, MEMBERS, ALWAYS,
+        CloneVolume(volume::CloneVolume) = 71 => Home::Root, level::SNAPSHOTS, MEMBERS, ALWAYS,
             NoDataset.mirroring(Mirrored::Outcome);
-        RollBack(volume::RollBack) = 72 as body => Home::Volumes, level::SNAPSHOTS, AND_HOSTS, ALWAYS, Volume(body.volume());
-        SetQos(volume::SetQos) = 73 as body => Home::Volumes, level::SNAPSHOTS, MEMBERS, ALWAYS, VolumeNamed(&body.name);
-        RenameVolume(volume::RenameVolume) = 74 as body => Home::Volumes, level::SNAPSHOTS, MEMBERS, ALWAYS,
+        RollBack(volume::RollBack) = 72 as body => Home::Root, level::SNAPSHOTS, AND_HOSTS, ALWAYS, Volume(body.volume());
+        SetQos(volume::SetQos) = 73 as body => Home::Root, level::SNAPSHOTS, MEMBERS, ALWAYS, VolumeNamed(&body.name);
+        RenameVolume(volume::RenameVolume) = 74 as body => Home::Root, level::SNAPSHOTS, MEMBERS, ALWAYS,
             VolumeNamed(&body.name).mirroring(Mirrored::Outcome);
-        SweepVolume(volume::SweepVolume) = 75 => Home::Volumes, FIRST, LEADER, ALWAYS, NoDataset;
-        WantSize(volume::WantSize) = 76 as body => Home::Volumes, level::VOLUME_TRASH, AND_HOSTS, ALWAYS, VolumeNamed(&body.name);
-        FlattenVolume(volume::FlattenVolume) = 77 as body => Home::Volumes, level::FLATTEN, AND_HOSTS, ALWAYS, VolumeNamed(&body.name);
-        NoteHeldBytes(volume::NoteHeldBytes) = 78 => Home::Volumes, level::TENANTS, GATEWAY, ALWAYS, NoDataset;
-        NoteFormat(volume::NoteFormat) = 79 as body => Home::Volumes, level::PROVISIONING, GATEWAY, ALWAYS, Volume(body.volume());
-        NoteClaim(volume::NoteClaim) = 162 as body => Home::Volumes, level::PORTABLE_CLAIMS, GATEWAY, ALWAYS, Volume(body.volume());
-        RequestSnapshots(snapshot_request::RequestSnapshots) = 160 as body => Home::Volumes, level::SITES,
+        SweepVolume(volume::SweepVolume) = 75 => Home::Root, FIRST, LEADER, ALWAYS, NoDataset;
+        WantSize(volume::WantSize) = 76 as body => Home::Root, level::VOLUME_TRASH, AND_HOSTS, ALWAYS, VolumeNamed(&body.name);
+        FlattenVolume(volume::FlattenVolume) = 77 as body => Home::Root, level::FLATTEN, AND_HOSTS, ALWAYS, VolumeNamed(&body.name);
+        NoteHeldBytes(volume::NoteHeldBytes) = 78 => Home::Root, level::TENANTS, GATEWAY, ALWAYS, NoDataset;
+        NoteFormat(volume::NoteFormat) = 79 as body => Home::Root, level::PROVISIONING, GATEWAY, ALWAYS, Volume(body.volume());
+        NoteClaim(volume::NoteClaim) = 162 as body => Home::Root, level::PORTABLE_CLAIMS, GATEWAY, ALWAYS, Volume(body.volume());
+        RequestSnapshots(snapshot_request::RequestSnapshots) = 160 as body => Home::Root, level::SITES,
             if matches!(body.step, Some(RequestStep::Confirm(_))) { AND_HOSTS } else { GATEWAY }, ALWAYS,
             if matches!(body.step, Some(RequestStep::Name(_))) { Changes::Volumes(&body.volumes) } else { NoDataset };
-        SetVolumeGroup(snapshot_request::SetVolumeGroup) = 161 as body => Home::Volumes, level::SITES, GATEWAY, ALWAYS,
+        SetVolumeGroup(snapshot_request::SetVolumeGroup) = 161 as body => Home::Root, level::SITES, GATEWAY, ALWAYS,
             Changes::Group(body);
         // The second site.
         ChangeSite(Box<site::change::ChangeSite>) = 170 as body
@@ -226,9 +226,9 @@ operations! {
         CreateExport(export::CreateExport) = 140 => Home::Dataset, level::EXPORTS, GATEWAY, ALWAYS, NoDataset;
         DeleteExport(export::NamedExport) = 141 => Home::Dataset, level::EXPORTS, GATEWAY, ALWAYS, NoDataset;
         CloseExports(export::CloseExports) = 142 => Home::Dataset, level::EXPORTS, AND_HOSTS, ALWAYS, NoDataset;
-        MoveExport(export::MoveExport) = 143 => Home::Volumes, level::EXPORTS, GATEWAY, ALWAYS, NoDataset;
+        MoveExport(export::MoveExport) = 143 => Home::Root, level::EXPORTS, GATEWAY, ALWAYS, NoDataset;
         // Tenants and their ledger.
-        SuspendAccount(tenant::SuspendAccount) = 190 as body => Home::Root, level::TENANT_LIMITS, GATEWAY, ALWAYS,
+        SuspendAccount(tenant::SuspendAccount) = 190 as body => Home::Everywhere, level::TENANT_LIMITS, GATEWAY, ALWAYS,
             Accounts.mirroring(Mirrored::AccountQuota(&body.account));
         AddTraffic(ledger::AddTraffic) = 191 => Home::Root, level::LEDGER, GATEWAY, GROWS, NoDataset;
         AddStorage(ledger::AddStorage) = 192 => Home::Root, level::LEDGER, LEADER, GROWS, NoDataset;
@@ -394,6 +394,16 @@ fn level_of_stripes(concerns_stripes: bool) -> u64 {
 fn level_of_quota(body: &bucket::SetQuota) -> u64 {
     let has_rates = body.quota.requests_per_s != 0 || body.quota.bytes_per_s != 0;
     if has_rates || body.account == tenant::NEW_ACCOUNTS { level::TENANT_LIMITS } else { level::S3_SETTINGS }
+}
+
+/// An account's quota begins with a count of all that the account has.
+fn home_of_quota(body: &bucket::SetQuota) -> Home {
+    if body.bucket == 0 { Home::Everywhere } else { Home::Partition }
+}
+
+/// The uses of a key lie with their buckets.
+fn home_of_kms_key(body: &encryption::ChangeKmsKey) -> Home {
+    if matches!(body.action(), KmsAction::Use | KmsAction::Delete) { Home::Everywhere } else { Home::Root }
 }
 
 fn effects_of_quota(body: &bucket::SetQuota) -> Effects<'_> {

@@ -86,7 +86,8 @@ impl Replica {
         let hash_round = core.hash_round;
         let bad_mark_count = self.bad_marks().count();
         let mut txn = Txn::new(&self.0.store).with_mistakes(self.0.platform.injected_bugs());
-        if self.0.platform.is_simulated() {
+        #[allow(clippy::disallowed_methods)]
+        if self.0.platform.is_simulated() || std::env::var_os("BIXI_HOMES").is_some() {
             txn = txn.checking_homes();
         }
         let mut follow_up = FollowUp::default();

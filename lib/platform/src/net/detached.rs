@@ -1,11 +1,14 @@
 //! Moves a listener to another reactor, or a connection with its TLS session if it has one.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::io;
 
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio_rustls::TlsStream;
 
 use super::read_buffer::ReadBuffer;
+use super::simulated::SimStream;
 use super::{Listener, ListenerKind, Stream, StreamKind};
 use crate::local_socket::LocalListener;
 
@@ -20,6 +23,35 @@ enum Socket {
     Tcp(std::net::TcpStream),
     Local(std::os::unix::net::UnixStream),
     Tls(TlsSession, Box<Socket>),
+    Simulated(ParkedStream),
+}
+
+thread_local! {
+    /// The simulated streams that are on their way. All reactors of a simulation run on one thread.
+    static PARKED: RefCell<BTreeMap<u64, SimStream>> = const { RefCell::new(BTreeMap::new()) };
+}
+
+/// The key of a stream in [`PARKED`].
+struct ParkedStream(u64);
+
+impl ParkedStream {
+    fn new(stream: SimStream) -> ParkedStream {
+        PARKED.with_borrow_mut(|parked| {
+            let key = parked.last_key_value().map_or(0, |(last, _)| last + 1);
+            parked.insert(key, stream);
+            ParkedStream(key)
+        })
+    }
+
+    fn take(&self) -> Option<SimStream> {
+        PARKED.with_borrow_mut(|parked| parked.remove(&self.0))
+    }
+}
+
+impl Drop for ParkedStream {
+    fn drop(&mut self) {
+        self.take();
+    }
 }
 
 /// A TLS stream whose socket has been replaced by a stream in memory, because it cannot be rebuilt from its parts.
@@ -69,12 +101,13 @@ impl DetachedListener {
 }
 
 impl Stream {
-    /// Whether it can move to another reactor. Simulated streams and those in memory cannot.
+    /// Whether it can move to another reactor. A stream in memory cannot, and a simulated one only if reactors have cores of their own.
     pub fn can_detach(&self) -> bool {
         match &self.kind {
             StreamKind::Tcp(_) | StreamKind::Local(_) => true,
             StreamKind::Tls(tls) => tls.get_ref().0.stream.can_detach(),
-            StreamKind::Memory(_) | StreamKind::Simulated(_) => false,
+            StreamKind::Simulated(stream) => stream.has_prices(),
+            StreamKind::Memory(_) => false,
         }
     }
 
@@ -101,7 +134,8 @@ impl Socket {
                 let inner = std::mem::replace(&mut tls.get_mut().0.stream.kind, stand_in);
                 Ok(Socket::Tls(TlsSession(tls), Box::new(Socket::detach(inner)?)))
             }
-            StreamKind::Memory(_) | StreamKind::Simulated(_) => Err(io::ErrorKind::Unsupported.into()),
+            StreamKind::Simulated(stream) => Ok(Socket::Simulated(ParkedStream::new(stream))),
+            StreamKind::Memory(_) => Err(io::ErrorKind::Unsupported.into()),
         }
     }
 
@@ -109,6 +143,7 @@ impl Socket {
         match self {
             Socket::Tcp(socket) => Ok(StreamKind::Tcp(TcpStream::from_std(socket)?)),
             Socket::Local(socket) => Ok(StreamKind::Local(UnixStream::from_std(socket)?)),
+            Socket::Simulated(parked) => parked.take().map(StreamKind::Simulated).ok_or(io::ErrorKind::NotFound.into()),
             Socket::Tls(TlsSession(mut tls), inner) => {
                 tls.get_mut().0.stream.kind = inner.attach()?;
                 Ok(StreamKind::Tls(tls))

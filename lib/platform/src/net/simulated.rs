@@ -120,6 +120,10 @@ impl Drop for SimListener {
 }
 
 impl SimStream {
+    pub(crate) fn has_prices(&self) -> bool {
+        self.process.world.options.prices.is_some()
+    }
+
     pub(crate) fn into_stream(self) -> Stream {
         let peer = self.peer.clone();
         let local = self.local.clone();

@@ -39,21 +39,21 @@ operations! {
         Add(RemoteRow) = 1 => Home::Root, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
         SetAccess(RemoteAccess) = 2 => Home::Root, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
         /// Removes the remote. Each command deletes one page of its rows.
-        Remove(Nothing) = 3 => Home::Root, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
+        Remove(Nothing) = 3 => Home::Everywhere, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
         SetPlan(BackupPlan) = 4 => Home::Root, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
         /// Releases the internal snapshots of one page of datasets. After the last page it ends the backup plan.
-        EndPlan(Nothing) = 5 => Home::Dataset, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
+        EndPlan(Nothing) = 5 => Home::Everywhere, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
         /// Answers the job's number.
         AskJob(JobRow) = 6 => Home::Root, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
         /// Cancels all of the remote's jobs that have not ended.
         Cancel(Nothing) = 7 => Home::Root, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
         /// Answers the lease's number.
         TakeLease(TakeLease) = 8 => Home::Root, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
-        SetClass(SetClassRemote) = 9 => Home::Root, level::TIERING, GATEWAY, ALWAYS, NoDataset;
+        SetClass(SetClassRemote) = 9 => Home::Everywhere, level::TIERING, GATEWAY, ALWAYS, NoDataset;
         RestoreObject(RestoreObject) = 10 => Home::Partition, level::TIERING, GATEWAY, ALWAYS, NoDataset;
         SetAddress(RemoteAddress) = 11 => Home::Root, level::REMOTE_OPTIONS, GATEWAY, ALWAYS, NoDataset;
         /// Forgets a page of the cold data in a remote that is gone for good, so that the remote can be removed.
-        GiveUpColdData(Nothing) = 12 => Home::Dataset, level::REMOTE_OPTIONS, GATEWAY, ALWAYS, NoDataset;
+        GiveUpColdData(Nothing) = 12 => Home::Everywhere, level::REMOTE_OPTIONS, GATEWAY, ALWAYS, NoDataset;
         NoteContact(NoteContact) = 20 => Home::Root, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
         /// Begins a job or says how far it is. Refused if it is cancelled.
         Report(JobReport) = 21 => Home::Root, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
@@ -69,12 +69,12 @@ operations! {
         Mark(PackMarks) = 29 => Home::Root, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
         Unmark(PackMarks) = 30 => Home::Root, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
         NoteFindings(NoteFindings) = 31 => Home::Root, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
-        BeginRestore(BeginRestore) = 32 as body => Home::Dataset, level::REMOTES, GATEWAY, GROWS,
+        BeginRestore(BeginRestore) = 32 as body => Home::Everywhere, level::REMOTES, GATEWAY, GROWS,
             ByOwnRules.storing_key(&body.encryption);
-        RestoreRows(RestoreRows) = 33 => Home::Dataset, level::REMOTES, GATEWAY, GROWS, ByOwnRules;
-        FinishRestore(FinishRestore) = 34 => Home::Dataset, level::REMOTES, GATEWAY, ALWAYS, ByOwnRules;
+        RestoreRows(RestoreRows) = 33 => Home::Everywhere, level::REMOTES, GATEWAY, GROWS, ByOwnRules;
+        FinishRestore(FinishRestore) = 34 => Home::Everywhere, level::REMOTES, GATEWAY, ALWAYS, ByOwnRules;
         /// Deletes what a restore has written, if one is under way.
-        DiscardRestore(Nothing) = 35 => Home::Dataset, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
+        DiscardRestore(Nothing) = 35 => Home::Everywhere, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
         /// Gives up the backup that is under way.
         DropPending(ChainId) = 36 => Home::Dataset, level::REMOTES, GATEWAY, ALWAYS, NoDataset;
         /// Records why a rehearsal has failed, or with an empty text that it has succeeded.

@@ -137,7 +137,7 @@ operations! {
         NoteInventory(Nothing) = 8 => Home::Group, level::TIERING, GATEWAY, ALWAYS, NoDataset;
         NoteProblem[string String] = 9 => Home::Group, level::TIERING, GATEWAY, ALWAYS, NoDataset;
         /// Ends the worker if no class and no blob is left. The [`TierRow`] keeps only the names that it has issued.
-        End(Nothing) = 10 => Home::Group, level::TIERING, GATEWAY, ALWAYS, NoDataset;
+        End(Nothing) = 10 => Home::Everywhere, level::TIERING, GATEWAY, ALWAYS, NoDataset;
     }
 }
 

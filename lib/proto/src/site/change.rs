@@ -30,7 +30,7 @@ operations! {
         Configure(SiteSettings) = 4 => Home::Root, level::SITES, GATEWAY, ALWAYS, NoDataset;
         NotePeer(PeerRow) = 5 => Home::Root, level::SITES, GATEWAY, ALWAYS, NoDataset;
         /// Registers one page of the cluster's buckets and volumes as datasets.
-        Register(Nothing) = 6 => Home::Dataset, level::SITES, GATEWAY, ALWAYS, ByOwnRules;
+        Register(Nothing) = 6 => Home::Everywhere, level::SITES, GATEWAY, ALWAYS, ByOwnRules;
         /// Deletes a dataset's row, and what a standby has kept of it after the primary deleted it. It works by pages.
         Forget(Named) = 7 => Home::Dataset, level::SITES, GATEWAY, ALWAYS, ByOwnRules;
         /// Takes snapshots of one instant for the peer.
@@ -40,8 +40,8 @@ operations! {
         CreateCopy(CreateCopy) = 11 as body => Home::Dataset, level::SITES, GATEWAY, GROWS, ByOwnRules.storing_key(&body.encryption);
         Receive(Receive) = 12 as body => Home::Dataset, level::SITES, GATEWAY,
             matches!(body.step, Some(ReceiveStep::Page(_) | ReceiveStep::Begin(_))), ByOwnRules;
-        Commit(Commit) = 13 => Home::Dataset, level::SITES, GATEWAY, ALWAYS, ByOwnRules;
-        StoreKeys(StoreKeys) = 14 as body => Home::Root, level::SITES, GATEWAY, ALWAYS,
+        Commit(Commit) = 13 => Home::Everywhere, level::SITES, GATEWAY, ALWAYS, ByOwnRules;
+        StoreKeys(StoreKeys) = 14 as body => Home::Everywhere, level::SITES, GATEWAY, ALWAYS,
             ByOwnRules.using_root_key(body.keys.first().map(|key| &key.row.root[..]));
         /// Asks all mounts of a tree to flush their writes.
         Flush(Named) = 15 => Home::Dataset, level::SITES, GATEWAY, ALWAYS, ByOwnRules;
@@ -50,18 +50,18 @@ operations! {
         Promote(Promote) = 18 => Home::Dataset, level::SITES, GATEWAY, ALWAYS, ByOwnRules;
         Rejoin(Rejoin) = 19 => Home::Dataset, level::SITES, GATEWAY, ALWAYS, ByOwnRules;
         /// Does a step of a role change.
-        Advance(Named) = 20 => Home::Dataset, level::SITES, GATEWAY, ALWAYS, ByOwnRules;
+        Advance(Named) = 20 => Home::Everywhere, level::SITES, GATEWAY, ALWAYS, ByOwnRules;
         MeasureDiverged(MeasureDiverged) = 21 => Home::Dataset, level::SITES, GATEWAY, ALWAYS, ByOwnRules;
         DiscardDiverged(NamedDiverged) = 22 => Home::Dataset, level::SITES, GATEWAY, ALWAYS, ByOwnRules;
         Verify(Verify) = 23 => Home::Dataset, level::SITES, GATEWAY, ALWAYS, ByOwnRules;
         BeginDrill(DrillRow) = 24 => Home::Root, level::SITES, GATEWAY, ALWAYS, NoDataset;
         CloneForDrill(CloneForDrill) = 25 as body
-            => Home::Dataset, if body.with_hashed_names.is_empty() { level::SITES } else { level::DRILL_NAMES }, GATEWAY, GROWS,
+            => Home::Everywhere, if body.with_hashed_names.is_empty() { level::SITES } else { level::DRILL_NAMES }, GATEWAY, GROWS,
             NoDataset;
         /// Deletes a page of the drill's clones, and ends it after the last.
-        EndDrill(Nothing) = 26 => Home::Dataset, level::SITES, GATEWAY, ALWAYS, NoDataset;
+        EndDrill(Nothing) = 26 => Home::Everywhere, level::SITES, GATEWAY, ALWAYS, NoDataset;
         NoteAwaited(Awaited) = 27 => Home::Root, level::SITES, GATEWAY, ALWAYS, NoDataset;
-        ExpectHandover(ExpectHandover) = 28 => Home::Dataset, level::SITES, GATEWAY, ALWAYS, ByOwnRules;
+        ExpectHandover(ExpectHandover) = 28 => Home::Everywhere, level::SITES, GATEWAY, ALWAYS, ByOwnRules;
         /// Makes a standby's next transfer fetch the objects that it has received without their bytes.
         FetchUnreadable(Named) = 29 => Home::Dataset, level::PROVEN_MIRROR, GATEWAY, ALWAYS, ByOwnRules;
     }

@@ -59,7 +59,7 @@ fn a_command_of_a_partition_uses_no_other_and_only_reads_the_roots_copies() {
 }
 
 #[test]
-fn a_command_of_the_root_or_of_volumes_uses_no_partition_of_buckets() {
+fn a_command_of_the_root_uses_no_partition_of_buckets() {
     assert!(!stays(Body::PutAccessKey(Default::default()), |_| {}));
     assert!(!stays(Body::Checkpoint(Default::default()), |_| {}));
     assert!(stays(Body::Deleted(Default::default()), |txn| txn.delete(object_in(2))));
