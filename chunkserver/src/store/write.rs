@@ -208,8 +208,9 @@ impl Store {
     ) -> Result<(), StoreError> {
         let (durable_len, cut) = self.with_shard(target, |shard| (shard.durable_len(), shard.cut))?;
         let mut at = 0;
+        let has_siblings = self.is_part_of_larger_piece(request, payload.len());
         // Concurrent records share a flush. A single record is written through instead and needs none.
-        let is_alone = pieces.len() == 1 && self.0.writing.get() == 0 && self.0.flusher.is_idle();
+        let is_alone = pieces.len() == 1 && !has_siblings && self.0.writing.get() == 0 && self.0.flusher.is_idle();
         let is_alone = is_alone && !self.0.platform.injected(InjectedBug::AckBeforeFlush);
         self.0.writing.set(self.0.writing.get() + 1);
         self.0.recent_writes.note(payload.len());
@@ -251,6 +252,9 @@ impl Store {
         self.0.writing.set(self.0.writing.get() - 1);
         self.0.writing_from_reserve.update(|bytes| bytes - from_reserve);
         self.write_completed(target.placement);
+        if has_siblings {
+            self.wait_for_writes(target).await;
+        }
         let outcome = match written {
             Ok(()) if is_alone => Ok(()),
             Ok(()) if self.0.platform.injected(InjectedBug::AckBeforeFlush) => Ok(()),
@@ -294,6 +298,19 @@ impl Store {
         } else if let Some(deleting) = state.deleting.get_mut(&placement) {
             deleting.shard.writing -= 1;
             self.0.changed.notify_waiters();
+        }
+    }
+
+    /// Waits until the shard has no write in flight, so that one flush serves all appends of a piece of background work.
+    /// Each further flush would cost a hard disk a seek. It does not wait for appends that have yet to arrive.
+    async fn wait_for_writes(&self, target: ShardKey) {
+        self.0.changed.notify_waiters();
+        loop {
+            let changed = self.0.changed.notified();
+            if !self.with_shard(target, |shard| shard.writing > 0).unwrap_or(false) {
+                return;
+            }
+            changed.await;
         }
     }
 

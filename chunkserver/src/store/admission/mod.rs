@@ -115,6 +115,11 @@ impl Store {
         self.schedule().has_clients()
     }
 
+    /// Whether a request of `len` bytes belongs to an admitted piece that has further requests.
+    pub(super) fn is_part_of_larger_piece(&self, request: RequestId, len: usize) -> bool {
+        self.0.admission.schedule.borrow().admitted_bytes(request).is_some_and(|bytes| bytes > len as u64)
+    }
+
     /// Whether it has admitted a piece of a repair or a drain within the last seconds.
     pub(super) fn is_repairing(&self) -> bool {
         self.schedule().is_repairing()

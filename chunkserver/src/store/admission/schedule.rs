@@ -102,6 +102,11 @@ impl Schedule {
         self.now < self.repairs_until
     }
 
+    /// The size of the admitted piece whose requests have this id.
+    pub(super) fn admitted_bytes(&self, request: RequestId) -> Option<u64> {
+        self.admitted_pieces.iter().find(|turn| turn.piece.request == request).map(|turn| turn.piece.bytes)
+    }
+
     pub(super) fn piece_bytes_per_s(&self) -> Option<u64> {
         let speed = (self.measured_bytes * 1_000_000).checked_div(self.measured_cost.as_micros() as u64);
         speed.filter(|_| self.measured_bytes >= MEASURED_BYTES_MIN)
