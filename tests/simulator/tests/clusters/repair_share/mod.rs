@@ -17,7 +17,7 @@ use proto::rows::{ChunkRow, ShardRow};
 use types::ids::PlacementId;
 use types::redundancy::Redundancy;
 
-use self::site::{MIB, SECOND, Site, with_site};
+use self::site::{MIB, SECOND, Site, with_reference_site, with_site};
 
 const EC: Redundancy = Redundancy::Erasure { data: 4, parity: 2 };
 
@@ -28,6 +28,10 @@ struct Observed {
     /// For each disk, the part of that time in which it was busy.
     busy: Vec<f64>,
     read_bytes: u64,
+    written_bytes: u64,
+    /// The time of all disks together. Flushes count as writes.
+    read_seconds: f64,
+    write_seconds: f64,
     p99: Duration,
 }
 
@@ -41,19 +45,23 @@ impl Observed {
 async fn observe(site: &Site, during: impl Future<Output = ()>) -> Observed {
     let meters = Vec::from_iter(site.drives.borrow().values().map(|drive| drive.store.clone()));
     let busy = || Vec::from_iter(meters.iter().map(|store| store.disk().activity().busy(site.clock.now())));
-    let take_read_bytes = || meters.iter().map(|store| store.disk().activity().take_period().reads.bytes).sum();
+    let take_periods = || Vec::from_iter(meters.iter().map(|store| store.disk().activity().take_period()));
     let began = site.clock.now();
     let busy_before = busy();
-    take_read_bytes();
+    take_periods();
     site.latencies.take();
     during.await;
     let seconds = site.clock.now().saturating_since(began).as_secs_f64();
     let mut latencies = site.latencies.take();
     latencies.sort_unstable();
+    let periods = take_periods();
     Observed {
         seconds,
         busy: busy().into_iter().zip(busy_before).map(|(now, before)| (now - before).as_secs_f64() / seconds).collect(),
-        read_bytes: take_read_bytes(),
+        read_bytes: periods.iter().map(|period| period.reads.bytes).sum(),
+        written_bytes: periods.iter().map(|period| period.flushes.bytes).sum(),
+        read_seconds: periods.iter().map(|period| period.reads.busy.as_secs_f64()).sum(),
+        write_seconds: periods.iter().map(|period| period.flushes.busy.as_secs_f64()).sum(),
         p99: latencies.get(latencies.len() * 99 / 100).copied().unwrap_or_default(),
     }
 }
@@ -64,16 +72,27 @@ async fn until(site: &Site, is_so: impl Fn() -> bool) {
     }
 }
 
-fn missing_bytes(site: &Site) -> u64 {
+fn missing_shards(site: &Site, row: &ChunkRow) -> usize {
     let is_good = |shard: &&ShardRow| !shard.bad && site.drives.borrow().contains_key(&shard.disk);
-    let missing = |row: &ChunkRow| site.cluster.shape.policy.shards() - row.shards.iter().filter(is_good).count();
-    site.chunks().values().map(|row| row.sealed_len * missing(row) as u64).sum()
+    site.cluster.shape.policy.shards() - row.shards.iter().filter(is_good).count()
+}
+
+fn missing_bytes(site: &Site) -> u64 {
+    site.chunks().values().map(|row| row.sealed_len * missing_shards(site, row) as u64).sum()
 }
 
 /// Observes from the first job on, until no shard is missing.
 async fn observe_repair(site: &Site) -> Observed {
     until(site, || site.chunks().values().any(|row| row.pending_move.is_some())).await;
     observe(site, until(site, || missing_bytes(site) == 0)).await
+}
+
+/// Observes without the start and the end of a rebuild, in which too few jobs run to keep the disks busy.
+async fn observe_steady_repair(site: &Site) -> Observed {
+    const WAITING_MIN: usize = 8;
+    let waits = |row: &&ChunkRow| row.pending_move.is_none() && missing_shards(site, row) > 0;
+    until(site, || site.chunks().values().any(|row| missing_shards(site, row) == 0)).await;
+    observe(site, until(site, || site.chunks().values().filter(waits).count() <= WAITING_MIN)).await
 }
 
 /// Starts the clients, and observes them once they have settled.
@@ -144,6 +163,42 @@ fn rebuild_of_stripes_takes_its_share_spares_the_clients_and_has_the_predicted_r
 #[test]
 fn rebuild_of_copies_takes_its_share_spares_the_clients_and_has_the_predicted_rate() {
     assert_rebuild_beside_clients(Redundancy::Copies(3), 32);
+}
+
+/// Takes 10 GB of memory. With fewer chunks, all jobs would begin at once.
+#[test]
+fn rebuild_on_32_disks_uses_most_of_the_share_and_flushes_each_piece_once() {
+    with_reference_site(EC, 128, 1, async |site| {
+        site.clock.sleep(30 * SECOND).await;
+        let predicted = site.status().await.rebuild_rate.expect("the disks are measured").bytes_per_s as f64;
+        site.break_disk(1);
+        // Four times the disks have four times the clients.
+        (1..4).for_each(|_| site.start_clients());
+        let before = observe_clients(&site).await;
+        site.give_up(1).await;
+        let during = observe_steady_repair(&site).await;
+
+        let added = |of: fn(&Observed) -> f64| of(&during) / during.seconds - of(&before) / before.seconds;
+        let rate = added(|seen| seen.written_bytes as f64);
+        let share = added(|seen| seen.read_seconds + seen.write_seconds) * 100.0 / during.busy.len() as f64;
+        let for_piece_ms = |of: fn(&Observed) -> f64| added(of) * 1000.0 * PIECE_BYTES as f64 / rate;
+        let read_ms = for_piece_ms(|seen| seen.read_seconds);
+        let write_ms = for_piece_ms(|seen| seen.write_seconds);
+        println!(
+            "{:.0} MiB/s for {:.1} s, predicted {:.0}; mean share {share:.1} %; a piece takes {read_ms:.0} ms of reads and \
+             {write_ms:.0} ms of writes; p99 {:.0?}, before {:.0?}",
+            rate / MIB as f64,
+            during.seconds,
+            predicted / MIB as f64,
+            during.p99,
+            before.p99
+        );
+        until(&site, || missing_bytes(&site) == 0).await;
+
+        assert!((22.0..=30.0).contains(&share));
+        assert!(write_ms < 55.0);
+        assert!((1.0 / 1.5..=1.5).contains(&(predicted / rate)));
+    });
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Four machines with two hard disks each, whose stores have the settings of real ones. The metadata is on other machines.
+//! Four machines with two or eight hard disks each, whose stores have the settings of real ones. The metadata is on other machines.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -39,6 +39,18 @@ pub const MIB: u64 = 1 << 20;
 pub const SECOND: Duration = Duration::from_secs(1);
 const CHUNK_MIB: u64 = 32;
 const CLIENT_BYTES: u64 = 16 << 10;
+/// The repairs of so many almost empty chunks come first. Until a machine's disks are a few shards ahead of the others, they take
+/// shards that could go elsewhere. That is negligible for a full disk, but would be half of a short rebuild.
+const FIRST_CHUNKS: usize = 450;
+const MACHINES: [&str; 4] = ["a", "b", "c", "d"];
+const PATHS: [&str; 8] = ["/one", "/two", "/three", "/four", "/five", "/six", "/seven", "/eight"];
+
+/// What each machine has.
+#[derive(Clone, Copy)]
+struct Machine {
+    disks: usize,
+    prewritten_slots: u64,
+}
 
 pub struct Drive {
     pub machine: String,
@@ -60,10 +72,31 @@ pub struct Site {
     pub unread_chunks: Cell<u64>,
     content: Bytes,
     stored: RefCell<Vec<(Extent, Pin)>>,
+    /// Keeps the chunks that were left almost empty, whose deletion would be work for the disks.
+    passed_over: RefCell<Vec<Pin>>,
 }
 
-/// Runs a story on a site that holds so many full, sealed `chunks`.
+/// Runs a story on a site of eight disks that holds so many full, sealed `chunks`.
 pub fn with_site(policy: Redundancy, chunks: u64, story: impl AsyncFnOnce(Rc<Site>) + 'static) {
+    with_empty_site(policy, Machine { disks: 2, prewritten_slots: 2 }, async move |site| {
+        site.fill(chunks, |_| true).await;
+        story(site).await;
+    });
+}
+
+/// Runs a story on a site of 32 disks, as in the reference installation. To save memory, only the `chunks` that have a shard
+/// on `disk` are full, and the first ones are not.
+pub fn with_reference_site(policy: Redundancy, chunks: u64, disk: u64, story: impl AsyncFnOnce(Rc<Site>) + 'static) {
+    // Stores prewrite nothing during a rebuild, so the time that it is compared with has none of that either.
+    with_empty_site(policy, Machine { disks: PATHS.len(), prewritten_slots: 0 }, async move |site| {
+        site.clock.sleep(20 * SECOND).await;
+        let is_late = || site.passed_over.borrow().len() >= FIRST_CHUNKS;
+        site.fill(chunks, |chunk| is_late() && site.has_shard_on(chunk, disk)).await;
+        story(site).await;
+    });
+}
+
+fn with_empty_site(policy: Redundancy, each: Machine, story: impl AsyncFnOnce(Rc<Site>) + 'static) {
     let shape = Shape {
         policy,
         chunk_capacity: CHUNK_MIB * MIB,
@@ -90,19 +123,24 @@ pub fn with_site(policy: Redundancy, chunks: u64, story: impl AsyncFnOnce(Rc<Sit
             unread_chunks: Cell::default(),
             content: (0..MIB / 4).flat_map(|_| platform.random().next_u64().to_le_bytes()).collect(),
             stored: RefCell::default(),
+            passed_over: RefCell::default(),
         });
-        for name in ["a", "b", "c", "d"] {
+        for name in MACHINES {
             let machine = site.cluster.simulation.node(name);
-            machine.clone().tasks().spawn(Rc::clone(&site).run_machine(machine, name)).detach();
+            machine.clone().tasks().spawn(Rc::clone(&site).run_machine(machine, name, each)).detach();
         }
         site.clock.sleep(5 * SECOND).await;
-        site.fill(chunks).await;
         story(site).await;
     });
 }
 
 impl Site {
-    async fn run_machine(self: Rc<Site>, platform: platform::Platform, name: &str) {
+    async fn run_machine(
+        self: Rc<Site>,
+        platform: platform::Platform,
+        name: &str,
+        Machine { disks, prewritten_slots }: Machine,
+    ) {
         let peers = simulator::nodes::process::peers(&platform);
         let meta = MetaClient::new(peers.clone(), name, meta_addresses());
         let address = format!("{name}:7000");
@@ -118,11 +156,11 @@ impl Site {
         let listener = platform.net().listen(&address).await.expect("a port");
         let config = node::port::internal(&peers, 256 << 20);
         platform.tasks().spawn(rpc::server::serve(platform.clone(), listener, config, handler)).detach();
-        for path in ["/one", "/two"] {
+        for &path in &PATHS[..disks] {
             self.cluster.simulation.make_hard_disk(name, path, HardDisk::default());
             let disk = platform.open_disk(Path::new(path)).expect("a disk");
             let id = StoreId(platform.random().next_u64() | 1);
-            let config = StoreConfig { prewritten_slots: 2, reserve_bytes: MIB, ..StoreConfig::default() };
+            let config = StoreConfig { prewritten_slots, reserve_bytes: MIB, ..StoreConfig::default() };
             let store = Store::open(platform.clone(), disk, id, config).await.expect("a store");
             store.start_maintenance();
             store.start_scrub(14 * 86_400 * SECOND);
@@ -156,15 +194,30 @@ impl Site {
         self.content.slice(index..index + MIB as usize)
     }
 
-    async fn fill(&self, chunks: u64) {
-        for index in 0..(chunks * CHUNK_MIB) as usize {
+    /// Fills so many `chunks`. Those that are not wanted are sealed after their first append.
+    async fn fill(&self, chunks: u64, is_wanted: impl Fn(u64) -> bool) {
+        let mut index = 0;
+        while index < (chunks * CHUNK_MIB) as usize {
             let appended =
                 self.layers.writer.append(Partition(0), self.cluster.shape.policy, self.content_of(index)).await;
-            self.stored.borrow_mut().push(appended.expect("appended"));
+            let (extent, pin) = appended.expect("appended");
+            let is_begun = self.stored.borrow().last().is_some_and(|(last, _)| last.chunk == extent.chunk);
+            if is_begun || is_wanted(extent.chunk.0) {
+                self.stored.borrow_mut().push((extent, pin));
+                index += 1;
+            } else {
+                self.layers.meta.seal(extent.chunk.0, false).await.expect("sealed");
+                self.passed_over.borrow_mut().push(pin);
+            }
         }
         for chunk in self.chunks().into_keys() {
             self.layers.meta.seal(chunk, false).await.expect("sealed");
         }
+    }
+
+    fn has_shard_on(&self, chunk: u64, disk: u64) -> bool {
+        let chunks = inspect::chunks(&self.cluster.leader().expect("a leader"));
+        chunks[&chunk].shards.iter().any(|shard| shard.disk == disk)
     }
 
     /// The chunks that it was filled with.
