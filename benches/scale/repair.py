@@ -1,4 +1,8 @@
-"""A cluster with real bytes on modelled hard disks (tests/faultdev) loses one of them, beside light clients."""
+"""A cluster with real bytes on modelled hard disks (tests/faultdev) loses one of them, beside light clients.
+
+The rate is measured, and holds for these eight disks only. The lost disk's one neighbour takes a third of the new shards, and the run
+is so short that its start and end count. `make clusters TEST=rebuild_on_32_disks` simulates the disks of the reference installation.
+"""
 
 import contextlib
 import dataclasses
@@ -14,8 +18,6 @@ from probes import Probe, latency, probing
 
 HARD_DISKS_PER_NODE = 2
 LARGE_BYTES = 64 * MIB
-# What a disk of the reference installation holds, and how many others rebuild it.
-REFERENCE_BYTES, REFERENCE_DISKS = 16e12, 31
 
 
 @dataclasses.dataclass
@@ -38,11 +40,6 @@ class Figures:
     @property
     def bytes_per_second(self) -> float:
         return self.rebuilt_bytes / self.seconds
-
-    @property
-    def reference_hours(self) -> float:
-        of_one_disk = self.bytes_per_second / (NODES * HARD_DISKS_PER_NODE - 1)
-        return REFERENCE_BYTES / (of_one_disk * REFERENCE_DISKS) / 3600
 
 
 class LargeObjects:

@@ -98,7 +98,6 @@ def of_repair(figures: repair.Figures) -> str:
         "clients before: requests a second; median; 99th percentile": lambda one: clients(one.before),
         "the same during the rebuild": lambda one: clients(one.during),
         "failed requests": lambda one: f"{one.before.failed + one.during.failed}",
-        "time for a reference disk, at this rate for each remaining disk": lambda one: f"{one.reference_hours:,.0f} hours",
     }
     return table(["beside clients, at the default share"], [figures], rows)
 
