@@ -13,7 +13,7 @@ const GAP: Duration = Duration::from_secs(5);
 const BYTES_PER_DISK_MIN: u64 = 4 * PIECE_BYTES;
 /// The part of the calculated rate that simulated hard disks reach. Jobs wait for the busiest disk, and a piece takes longer
 /// beside clients than when its speed was measured.
-const SHARE_USED: f64 = 0.6;
+const SHARE_USED: f64 = 0.8;
 
 /// The rebuilds that this leader has seen. In memory only.
 #[derive(Default)]
