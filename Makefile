@@ -28,7 +28,7 @@
 #   make compare-volumes  volumes beside Ceph RBD if it is installed, the last release and fio
 #   make compare-space  raw bytes for each stored byte, beside MinIO, and the cost of reading compressed data (as root)
 #   make compare-sick  latencies with a sick or overloaded part, beside MinIO (as root); ARGS="--rows slow-disk --seconds 20"
-#   make compare-idle  what 3 to 60 idle nodes send and compute
+#   make compare-idle  what 3 to 30 idle nodes send and compute
 #   make fuzz     feed damaged bytes to every decoder, for FUZZ_SECONDS
 
 SHELL := /bin/bash

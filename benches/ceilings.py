@@ -14,7 +14,7 @@ import shlex
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
 import stores
 from stores import Store
@@ -103,19 +103,19 @@ def clients(store: Store, load: str, concurrency: int) -> Iterator[list[int]]:
         yield pids
 
 
-def measure(program: str, load: str, args: argparse.Namespace, during: Callable[[Store, int], None] | None = None) -> Figures:
+def measure(program: str, load: str, args: argparse.Namespace) -> Figures:
     line = f"{shlex.quote(program)} --threads={REACTORS}"
     with stores.bixi(line, stores.Shape(NODES, 2), args.program, args.parent) as store, contextlib.ExitStack() as stack:
         leader = int(store.ask("status")["meta"]["leader"].removeprefix("n"))
         pids = stack.enter_context(clients(store, load, args.concurrency))
         time.sleep(WARM_SECONDS)
-        for pid in pids if load == "get" else []:
+        for pid in pids if load == "get" and args.percent < 100 else []:
             stack.enter_context(main_thread_held(pid, READER_SHARE))
         for process in store.processes if args.percent < 100 else []:
             stack.enter_context(main_thread_held(process.pid, args.percent / 100))
         time.sleep(1)
         before = read(store, load)
-        during(store, leader) if during else time.sleep(args.seconds)
+        time.sleep(args.seconds)
         after = read(store, load)
     requests, seconds = after.requests - before.requests, after.at - before.at
     each_us = [(late - early) / requests * 1e6 for early, late in zip(before.thread_seconds, after.thread_seconds, strict=True)]
@@ -126,7 +126,10 @@ def measure(program: str, load: str, args: argparse.Namespace, during: Callable[
 def simulate(load: str, args: argparse.Namespace) -> str:
     shape = [f"--machines={NODES}", f"--cores={REACTORS}", f"--clients={max(1, args.concurrency // (REACTORS - 1))}"]
     command = [args.simulator, f"--capacity={load}", *shape, f"--replica-percent={args.percent}", "--counted-ms=500"]
-    return number(float(subprocess.check_output(command).split()[0]))
+    # The real GETs are bounded by their clients, so the simulator says what the leader would serve alone.
+    is_alone = load == "get"
+    rate = float(subprocess.check_output([*command, *["--leader-reads"] * is_alone]).split()[0])
+    return number(rate) + " by the leader alone" * is_alone
 
 
 def main() -> None:
@@ -135,7 +138,7 @@ def main() -> None:
     parser.add_argument("--simulator", required=True, help="bixi-sim of the same build")
     parser.add_argument("--beside", metavar="PROGRAM", help="another build, which is measured too")
     parser.add_argument("--loads", nargs="+", choices=LOADS, default=list(LOADS))
-    parser.add_argument("--percent", type=int, nargs="+", default=[4, 10], dest="percents", help="of a core, for each replica's thread")
+    parser.add_argument("--percent", type=int, nargs="+", default=[4, 10, 100], dest="percents", help="of a core, for each replica's thread")
     parser.add_argument("--concurrency", type=int, default=96, help="requests in flight at each node")
     parser.add_argument("--seconds", type=float, default=6)
     parser.add_argument("--in", dest="parent", metavar="DIR", help="where the nodes keep their data")
@@ -147,7 +150,7 @@ def main() -> None:
         for args.percent in args.percents:
             for build, program in [("this", args.program), *([("other", args.beside)] if args.beside else [])]:
                 found = measure(program, load, args)
-                simulated = simulate(load, args) if build == "this" else ""
+                simulated = simulate(load, args) if build == "this" and args.percent < 100 else ""
                 threads = map(number, (found.leader_us, found.follower_us, found.idle_percent))
                 rows.append([LOADS[load], build, str(args.percent), number(found.rate), simulated, *threads])
     print(markdown(head, rows, without=[] if args.beside else ["build"]))

@@ -31,7 +31,7 @@ def row(count: int, args: argparse.Namespace) -> list[str]:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--program", required=True, help="the build of bixi to measure")
-    parser.add_argument("--nodes", type=int, nargs="+", default=[3, 10, 30, 60])
+    parser.add_argument("--nodes", type=int, nargs="+", default=[3, 10, 30])
     parser.add_argument("--in", dest="parent", metavar="DIR", help="where the nodes keep their data")
     parser.add_argument("--write", action="store_true", help="replace the table in docs/reference/performance.md")
     args = parser.parse_args()

@@ -2,7 +2,7 @@
 
 mod any_replica;
 pub mod grants;
-mod heartbeat;
+pub mod heartbeat;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;

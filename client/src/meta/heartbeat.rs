@@ -10,7 +10,7 @@ use proto::rows::RedundancyRow;
 use proto::service::{Answer, Request};
 use proto::verdict::{SickParts, Sickness};
 
-use super::{MetaClient, MetaError, ReleasesChunks, unexpected_answer};
+use super::{MetaClient, MetaClientState, MetaError, ReleasesChunks, unexpected_answer};
 
 /// A new leader has no verdicts in its first answers. One that leaves them out of more answers than this is an older program.
 const ANSWERS_WITHOUT_VERDICTS_MAX: u32 = 5;
@@ -22,6 +22,14 @@ pub(super) struct HeardVerdicts {
     answers_without: u32,
     /// How often a disk has turned slow.
     slowed_count: u64,
+}
+
+/// What a client knows from the answers to its heartbeats, for the other reactors of its process.
+pub struct Heard {
+    advice: WriteAdvice,
+    redundancy: Option<RedundancyRow>,
+    level: u64,
+    sick_parts: Option<Arc<SickParts>>,
 }
 
 impl MetaClient {
@@ -67,13 +75,27 @@ impl MetaClient {
         writers.push(writer);
     }
 
-    /// The cluster's redundancy, as the answer to the last heartbeat named it.
-    pub fn redundancy(&self) -> Option<RedundancyRow> {
-        self.0.redundancy.get()
+    pub fn heard(&self) -> Heard {
+        let MetaClientState { advice, redundancy, heard_level, .. } = &*self.0;
+        Heard {
+            advice: advice.get(),
+            redundancy: redundancy.get(),
+            level: heard_level.get(),
+            sick_parts: self.sick_parts(),
+        }
     }
 
-    /// Sets it by hand, for a client that does not send heartbeats yet.
-    pub fn set_redundancy(&self, redundancy: Option<RedundancyRow>) {
+    /// Takes over what another reactor has heard. A client sends no heartbeats of its own before it has a session.
+    pub fn adopt(&self, heard: Heard) {
+        self.set_advice(heard.advice);
+        self.hear_level(heard.level);
+        if self.session() == 0 {
+            self.set_sick_parts(heard.sick_parts);
+            self.set_redundancy(heard.redundancy);
+        }
+    }
+
+    fn set_redundancy(&self, redundancy: Option<RedundancyRow>) {
         if self.0.redundancy.replace(redundancy) != redundancy {
             self.0.redundancy_changed.notify_waiters();
         }

@@ -22,7 +22,7 @@ pub enum Work {
     Proposal,
     /// A replica stores one entry in its log and applies it.
     Apply,
-    /// The same for a change of a tree.
+    /// The same for a change of a tree. A leader pays it twice, since it first tries which cached units the change touches.
     TreeChange,
     /// The rows of a query are read.
     Lookup,

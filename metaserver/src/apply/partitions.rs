@@ -25,7 +25,7 @@ pub(super) fn for_bucket(txn: &Txn<'_>, cluster: &ClusterRow) -> Result<Partitio
 /// The partition for a standby's copy of a bucket, whose partition at the other site maps to `ours`. Copies of one partition stay
 /// together, because clones share blobs.
 pub(super) fn for_copy(txn: &Txn<'_>, ours: Partition, cluster: &ClusterRow) -> Result<Partition, StoreFault> {
-    if ours != VOLUME_PARTITION || !txn.scan_prefix(&rows_of(table::RECEIVED_BLOB, ours), 1)?.is_empty() {
+    if ours != VOLUME_PARTITION || !txn.scan_prefix(&rows_of(table::BUCKET_NUMBER, ours), 1)?.is_empty() {
         return Ok(ours);
     }
     Ok(bucket_partitions(cluster.partitions).next().unwrap_or(ours))

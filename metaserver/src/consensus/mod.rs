@@ -19,6 +19,7 @@ mod damaged_state;
 mod entry_moves;
 mod event_loop;
 pub mod failed_entry;
+mod helpers;
 mod leader_load;
 mod local_rows;
 pub mod log;

@@ -179,12 +179,18 @@ impl Replica {
         let Some(address) = core.members.get(&to).filter(|_| !messages.is_empty()).cloned() else { return };
         let this = self.clone();
         // Each member has a helper of its own, as far as there are enough.
-        let helper = self.0.peers.helper(core.members.range(..to).count());
-        let helper = helper.filter(|_| !self.0.peers.is_local(&address)).cloned();
+        let helper = self.0.helpers.choose(&self.0.peers, core.members.range(..to).count());
+        let helper = helper.filter(|_| !self.0.peers.is_local(&address));
         let call = move |peers: Peers| call_replica(peers, address, to, messages);
         self.0.platform.tasks().spawn(async move {
             let answers = match helper {
-                Some(helper) => helper.call(&this.0.platform, call).await.unwrap_or(None),
+                Some((helper, waiting)) => {
+                    let begin = |peers| {
+                        drop(waiting);
+                        call(peers)
+                    };
+                    helper.call(&this.0.platform, begin).await.unwrap_or(None)
+                }
                 None => call(this.0.peers.clone()).await,
             };
             match answers {

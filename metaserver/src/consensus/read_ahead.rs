@@ -21,6 +21,8 @@ use crate::store::{FrozenState, StoreFault};
 /// The most blobs that are read for one object, and the most entries that a follower reads ahead for in one turn.
 const BLOBS_MAX: usize = 64;
 const ENTRIES_MAX: usize = 256;
+/// A follower spreads that work over this many reactors at most.
+const HELPERS_MAX: usize = 8;
 
 pub(crate) struct ReplacedObject {
     partition: Partition,
@@ -42,11 +44,12 @@ impl Replica {
         let normal = entries.iter().take(ENTRIES_MAX).filter(|entry| entry.entry_type() == EntryType::EntryNormal);
         let commands = normal.map(SharedEntry::command);
         if let Some(first) = entries.first()
-            && let Some(helper) = self.0.peers.helper(first.index as usize)
+            && let Some((helper, waiting)) = self.0.helpers.choose(&self.0.peers, first.index as usize % HELPERS_MAX)
         {
             let commands: Vec<Bytes> = commands.collect();
             let raft_id = self.0.config.raft_id;
             return helper.send(move |peers| {
+                drop(waiting);
                 for command in commands.iter().filter_map(|command| proto::decode_shared::<Command>(command).ok()) {
                     let peers = peers.clone();
                     peers

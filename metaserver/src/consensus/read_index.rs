@@ -202,7 +202,8 @@ impl ReadRounds {
                 match call(peers, &status, leader, Request::ReadIndex(AskReadIndex { follower_terms, query_count }))
                     .await
                 {
-                    Some(Answer::ReadIndex(read)) => read,
+                    // Raft takes term 0 for that of any entry beyond its log.
+                    Some(Answer::ReadIndex(read)) if read.term != 0 => read,
                     _ => return Err(cannot_answer("its leader names no index")),
                 }
             }

@@ -31,6 +31,7 @@ use types::ids::{BucketId, StoreId};
 
 use super::bad_marks::BadMarks;
 use super::failed_entry::REMEDY_FOR_DAMAGE;
+use super::helpers::Helpers;
 use super::log::prewrite::PrewriteState;
 use super::log::segments::Segments;
 use super::log::{LogEntry, LogError, LogWriter, Vote};
@@ -262,6 +263,7 @@ pub(super) struct ReplicaShared {
     pub(super) read_term: Cell<u64>,
     pub(super) became_leader: Notify,
     pub(super) published: Published,
+    pub(super) helpers: Helpers,
     /// The start replayed many entries: flush soon, so that the next start need not.
     pub(super) flush_soon: Cell<bool>,
     /// See [`Replica::set_sick`].

@@ -166,6 +166,7 @@ impl Replica {
         let replica = Replica(Rc::new(ReplicaShared {
             start_number: platform.random().next_u64(),
             published: Published::new(config.raft_id),
+            helpers: Default::default(),
             platform: platform.clone(),
             peers,
             disk: disk.clone(),

@@ -10,6 +10,7 @@ use futures_util::future::LocalBoxFuture;
 use platform::Platform;
 use platform::clock::Instant;
 use platform::injected::InjectedBug;
+use platform::work::Work;
 use proto::keys;
 use proto::leader_time::LeaderTime;
 use proto::operations::{Body, Command};
@@ -242,6 +243,7 @@ impl Context {
         {
             return Ok(Some(Units::whole_tree(BucketId(bucket))));
         }
+        self.platform.charge(Work::TreeChange, 1);
         Ok(crate::apply::apply(&mut Txn::new(self.replica.store()), command)?.to_recall)
     }
 

@@ -155,17 +155,11 @@ impl Worker for SessionHeartbeat {
     }
 
     async fn step(&mut self) -> StepResult {
-        let known = self.first.call(self.meta.platform(), async |first| {
-            (first.addresses(), first.advice(), first.sick_parts(), first.redundancy())
-        });
+        let known = self.first.call(self.meta.platform(), async |first| (first.addresses(), first.heard()));
         match self.meta.platform().clock().timeout(SESSION_PERIOD / 2, known).await {
-            Ok(Ok((addresses, advice, sick_parts, redundancy))) => {
+            Ok(Ok((addresses, heard))) => {
                 self.meta.set_addresses(addresses);
-                self.meta.set_advice(advice);
-                if self.meta.session() == 0 {
-                    self.meta.set_sick_parts(sick_parts);
-                    self.meta.set_redundancy(redundancy);
-                }
+                self.meta.adopt(heard);
             }
             Ok(Err(ReactorEnded)) => return Ok(Next::Done),
             Err(_) => tracing::debug!("reactor 0 does not answer"),

@@ -125,7 +125,9 @@ impl CommandBatch<'_> {
     }
 
     fn apply_with(&mut self, sender: Command, body: Body) -> Fallible<Outcome> {
-        let partition = keys::partition_of(self.bucket.id).0.into();
+        let is_volume = matches!(body, Body::CreateVolume(_));
+        let partition =
+            if is_volume { proto::home::VOLUME_PARTITION } else { keys::partition_of(self.bucket.id) }.0.into();
         let outcome = apply(&mut self.txn, &Command { partition, now_ms: self.now_ms, body: Some(body), ..sender })?;
         match outcome.refusal() {
             None => Ok(outcome),

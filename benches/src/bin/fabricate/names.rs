@@ -18,7 +18,12 @@ pub fn add_volumes(commands: &mut Commands, count: u64) -> Fallible {
 }
 
 pub fn add_trees(commands: &mut Commands, count: u64) -> Fallible {
-    let like = CreateBucket { owner: ROOT_ACCOUNT.into(), kind: BucketKind::Tree.into(), ..CreateBucket::default() };
+    let like = CreateBucket {
+        owner: ROOT_ACCOUNT.into(),
+        kind: BucketKind::Tree.into(),
+        takes_any_partition: true,
+        ..CreateBucket::default()
+    };
     add(commands, count, |number| Body::CreateBucket(CreateBucket { name: format!("tree{number:06}"), ..like.clone() }))
 }
 

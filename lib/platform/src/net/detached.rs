@@ -8,9 +8,9 @@ use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio_rustls::TlsStream;
 
 use super::read_buffer::ReadBuffer;
-use super::simulated::SimStream;
 use super::{Listener, ListenerKind, Stream, StreamKind};
 use crate::local_socket::LocalListener;
+use crate::world::network::SimStream;
 
 /// A connection on its way to another reactor.
 pub struct DetachedStream {

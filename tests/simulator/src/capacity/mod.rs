@@ -85,7 +85,7 @@ impl Experiment {
 
     async fn measure(self, site: &Site, load: Load) -> Result<Capacity, Box<dyn Error>> {
         let clock = site.simulation.platform().clock().clone();
-        let policy = if self.machines < 3 { Redundancy::Copies(2) } else { Redundancy::Erasure { data: 4, parity: 2 } };
+        let policy = if self.machines < 3 { Redundancy::Copies(1) } else { Redundancy::Erasure { data: 4, parity: 2 } };
         let nodes = nodes::found(site, BlobConfig::new(policy, self.machines.min(3) as usize)).await?;
         clock.sleep(SETTLING).await;
         nodes[0].platform().tasks().spawn(prepare(nodes[0].stack.clone(), load)).await??;

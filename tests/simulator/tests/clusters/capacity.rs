@@ -33,6 +33,6 @@ fn three_throttled_replicas_serve_far_more_gets_than_their_leader_alone() {
 
 #[test]
 fn twelve_nodes_take_three_times_the_large_puts_of_three() {
-    let three = Experiment { clients: 2, counted_ms: 200, ..THREE_NODES };
+    let three = Experiment { clients: 4, counted_ms: 200, ..THREE_NODES };
     assert!(gain(Load::LargePut, three, Experiment { machines: 12, ..three }) >= 3.0);
 }
