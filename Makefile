@@ -108,7 +108,7 @@ WORKLOADS = $(if $(VOLUMES),--volumes) $(if $(STRIPES),--stripes) $(if $(FILES),
 PACKAGES := clang libclang-dev cmake make pkg-config protobuf-compiler fuse3 python3-venv curl ca-certificates gcc g++ \
             e2fsprogs xfsprogs iproute2 nftables faketime libnbd-bin qemu-utils fio libacl1-dev rsync git
 # What only some targets need.
-TEST_PACKAGES := acl attr libcap2-bin dpkg-dev openssl chromium systemd $(if $(shell command -v npm),,nodejs npm)
+TEST_PACKAGES := acl attr libcap2-bin dpkg-dev openssl chromium systemd
 LONG_TEST_PACKAGES := debootstrap systemd-container restic postgresql radosgw ceph-mon ceph-osd fonts-inter fonts-wqy-microhei \
                       slapd ldap-utils nats-server rabbitmq-server default-jdk-headless \
                       samba samba-ad-provision samba-dsdb-modules samba-vfs-modules tinyproxy-bin
@@ -345,6 +345,8 @@ mypy: venv
 # Installs the console's tools when their pins change.
 console-tools:
 	@cd admin/console
+	node -e 'process.exit(+(parseInt(process.versions.node) < 26))' 2>/dev/null ||
+	  { echo "console-tools: Node.js 26 or later is lacking (Debian's own is too old). Install it, then run make again" >&2; exit 1; }
 	cmp -s package-lock.json node_modules/.installed || { npm ci --loglevel=error && cp package-lock.json node_modules/.installed; }
 
 console: console-tools
@@ -434,8 +436,8 @@ venv:
 clients: setup venv
 	@"$(VENV)/bin/pip" install --quiet --disable-pip-version-check -c tests/requirements.txt -r tests/requirements-long.txt
 	[ -d "$(CLIENTS)/node_modules/@aws-sdk/s3-request-presigner" ] ||
-	  npm install --loglevel=error --prefix "$(CLIENTS)" @aws-sdk/{client-s3,s3-request-presigner}@3.1184.0
-	[ -d "$(CLIENTS)/node_modules/oidc-provider" ] || npm install --loglevel=error --prefix "$(CLIENTS)" oidc-provider@8.8.1
+	  npm install --loglevel=error --prefix "$(CLIENTS)" @aws-sdk/{client-s3,s3-request-presigner}@3.1203.0
+	[ -d "$(CLIENTS)/node_modules/oidc-provider" ] || npm install --loglevel=error --prefix "$(CLIENTS)" oidc-provider@9.17.0
 	if ! command -v micromamba >/dev/null; then
 	  echo "clients: without micromamba, put minio, mc, garage, aws2, restic-new (restic 0.17 or later) and docker-compose on the path yourself"
 	elif [ ! -x "$(CLIENTS)/conda/bin/aws2" ] || [ ! -x "$(CLIENTS)/conda/bin/garage" ] || [ ! -x "$(CLIENTS)/conda/bin/restic-new" ]; then

@@ -4,7 +4,7 @@
 #   cross-arm64.sh build --release ...    the programs appear in $CARGO_TARGET_DIR/arm64/aarch64-unknown-linux-gnu
 #
 # It takes the installed Rust if that has the standard library for ARM. Otherwise it installs conda-forge's Rust, which may be
-# one version older than ours.
+# older than ours.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 target=aarch64-unknown-linux-gnu

@@ -34,8 +34,10 @@ export default defineConfig({
   plugins: [licenses, sentences],
   build: {
     target: "es2022",
+    // The first browsers that have light-dark(), which would otherwise be rewritten.
+    cssTarget: ["chrome123", "firefox120", "safari17.5"],
     modulePreload: false,
-    rollupOptions: {
+    rolldownOptions: {
       output: {
         // A tab that stays open through an upgrade loads the new more.js, whose imports must keep their meaning.
         minifyInternalExports: false,

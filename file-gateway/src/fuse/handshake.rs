@@ -1,6 +1,7 @@
 //! The capabilities that a mount asks the kernel for. This first request is the only one that `fuser` reads.
 //!
-//! Some capabilities change the layout of requests, such as `FUSE_SETXATTR_EXT`. [`super::requests`] expects none of those.
+//! Some capabilities change the layout of requests, such as `FUSE_SETXATTR_EXT`. [`super::requests`] expects none of those,
+//! so one that `fuser` asks for by default is taken back.
 
 use std::io;
 use std::sync::Arc;
@@ -45,6 +46,7 @@ impl Filesystem for Handshake {
         welcome |= InitFlags::FUSE_POSIX_ACL | InitFlags::FUSE_DONT_MASK | InitFlags::FUSE_HANDLE_KILLPRIV_V2;
         welcome |= InitFlags::FUSE_EXPORT_SUPPORT;
         welcome.set(InitFlags::FUSE_DO_READDIRPLUS, self.lists_attributes);
+        config.remove_capabilities(InitFlags::FUSE_SETXATTR_EXT);
         let lacks = |what: String| io::Error::other(format!("the kernel's FUSE lacks {what}"));
         config
             .add_capabilities(needed | welcome & config.capabilities())

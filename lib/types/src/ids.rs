@@ -28,35 +28,43 @@ macro_rules! id {
 id!(
     /// An append-only unit of placement, sealing and repair. The upper 16 bits name the
     /// partition that holds its rows.
-    ChunkId, "c"
+    ChunkId,
+    "c"
 );
 id!(
     /// One shard on one disk; never reused.
-    PlacementId, "p"
+    PlacementId,
+    "p"
 );
 id!(
     /// Counter that rises when the right to write a chunk moves.
-    Epoch, "e"
+    Epoch,
+    "e"
 );
 id!(
     /// One process start, registered in Raft.
-    SessionId, "s"
+    SessionId,
+    "s"
 );
 id!(
     /// A disk known to the metaserver.
-    DiskId, "d"
+    DiskId,
+    "d"
 );
 id!(
     /// An immutable list of extents.
-    BlobId, "b"
+    BlobId,
+    "b"
 );
 id!(
     /// Random name of one store (the directory of one chunkserver disk or metaserver replica).
-    StoreId, "store-"
+    StoreId,
+    "store-"
 );
 id!(
     /// Random name of a cluster.
-    ClusterId, "cluster-"
+    ClusterId,
+    "cluster-"
 );
 
 /// Defines an id that has no `Display`: commands, keys and logs each have their own released way to write it.

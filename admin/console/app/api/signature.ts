@@ -1,9 +1,9 @@
 // Signature Version 4 for the one request that the console signs. Browsers offer `crypto.subtle` only on HTTPS and
 // localhost, so the hash comes with the page.
 
-import { hmac } from "@noble/hashes/hmac";
-import { sha256 } from "@noble/hashes/sha2";
-import { bytesToHex, utf8ToBytes } from "@noble/hashes/utils";
+import { hmac } from "@noble/hashes/hmac.js";
+import { sha256 } from "@noble/hashes/sha2.js";
+import { bytesToHex, utf8ToBytes } from "@noble/hashes/utils.js";
 
 const ALGORITHM = "AWS4-HMAC-SHA256";
 
@@ -18,7 +18,7 @@ export interface Credentials {
 export function signPost(path: string, credentials: Credentials, now: Date): Record<string, string> {
   const { access_key: accessKey, secret_key: secretKey, session_token: token } = credentials;
   const time = now.toISOString().replace(/[-:]|\.\d+/g, "");
-  const bodyHash = bytesToHex(sha256(""));
+  const bodyHash = bytesToHex(sha256(new Uint8Array()));
   const headers = {
     "x-amz-content-sha256": bodyHash,
     "x-amz-date": time,
@@ -29,9 +29,12 @@ export function signPost(path: string, credentials: Credentials, now: Date): Rec
   const canonical = ["POST", path, "", ...signed.map((pair) => pair.join(":")), "", names, bodyHash].join("\n");
 
   const scope = [time.slice(0, 8), "us-east-1", "s3", "aws4_request"];
-  const key = scope.reduce((derived, part) => hmac(sha256, derived, part), utf8ToBytes(`AWS4${secretKey}`));
-  const toSign = [ALGORITHM, time, scope.join("/"), bytesToHex(sha256(canonical))].join("\n");
-  const signature = bytesToHex(hmac(sha256, key, toSign));
+  const key = scope.reduce(
+    (derived, part) => hmac(sha256, derived, utf8ToBytes(part)),
+    utf8ToBytes(`AWS4${secretKey}`),
+  );
+  const toSign = [ALGORITHM, time, scope.join("/"), bytesToHex(sha256(utf8ToBytes(canonical)))].join("\n");
+  const signature = bytesToHex(hmac(sha256, key, utf8ToBytes(toSign)));
   const credential = [accessKey, ...scope].join("/");
   return {
     ...headers,

@@ -1,4 +1,4 @@
-import type { ComponentChildren, InputHTMLAttributes } from "preact";
+import type { ComponentChildren, HTMLInputTypeAttribute, InputHTMLAttributes } from "preact";
 import { useId } from "preact/hooks";
 import { t } from "../text/sentences";
 import { Prose } from "./Text";
@@ -8,16 +8,21 @@ interface Model<T> {
   value: T;
 }
 
+/** Preact's type has a variant for each kind of input. These components set the attributes that tell them apart. */
+type InputAttributes = Omit<InputHTMLAttributes<HTMLInputElement>, "type" | "role" | "list">;
+
 type FieldProps = {
   label: string;
   hint?: string;
   model?: Model<string>;
   /** Values to offer. Others can still be typed. */
   suggestions?: string[];
-} & InputHTMLAttributes<HTMLInputElement>;
+  type?: HTMLInputTypeAttribute;
+} & InputAttributes;
 
 export function Field({ label, hint, model, suggestions, ...input }: FieldProps) {
   const id = useId();
+  const attributes = { list: suggestions && `${id}-list`, ...input };
   return (
     <div class="field">
       <label for={id}>{label}</label>
@@ -28,10 +33,9 @@ export function Field({ label, hint, model, suggestions, ...input }: FieldProps)
         autocapitalize="off"
         spellcheck={false}
         aria-describedby={hint && `${id}-hint`}
-        list={suggestions && `${id}-list`}
         value={model?.value}
         onInput={(event) => model && (model.value = event.currentTarget.value)}
-        {...input}
+        {...(attributes as InputHTMLAttributes<HTMLInputElement>)}
       />
       {suggestions && (
         <datalist id={`${id}-list`}>
@@ -83,7 +87,7 @@ export function Choice<T extends string>({ label, model, options, required }: Ch
   );
 }
 
-export function Tick(input: InputHTMLAttributes<HTMLInputElement>) {
+export function Tick(input: InputAttributes) {
   return <input type="checkbox" {...input} />;
 }
 
