@@ -408,8 +408,7 @@ impl Connection {
             }
             let (first, ids) = payload.split_at(8);
             len = first.iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte));
-            let number = |id: &[u8]| id.iter().fold(0, |sum, byte| sum << 8 | u32::from(*byte));
-            let ids: Vec<u32> = ids.chunks_exact(4).map(number).collect();
+            let ids: Vec<u32> = ids.as_chunks().0.iter().copied().map(u32::from_be_bytes).collect();
             let mut once = ids.clone();
             once.sort_unstable();
             once.dedup();

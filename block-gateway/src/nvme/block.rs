@@ -74,7 +74,7 @@ impl BlockRequest {
         match self {
             BlockRequest::WriteZeroes(range) => Ok(vec![range.clone()]),
             BlockRequest::Deallocate(count) => {
-                let ranges = data.chunks_exact(RANGE_LEN).take(*count);
+                let ranges = data.as_chunks::<RANGE_LEN>().0.iter().take(*count);
                 ranges.map(|range| bytes_of(u64_at(range, 8), u32_at(range, 4).into(), size)).collect()
             }
             _ => Ok(Vec::new()),

@@ -106,7 +106,7 @@ fn check_offer(negotiate: &[u8]) -> Result<(), u8> {
     if *concatenation != 0 {
         return Err(why::CONCATENATION);
     }
-    let mut descriptors = descriptors.chunks_exact(DESCRIPTOR_LEN).take((*count).into());
+    let mut descriptors = descriptors.as_chunks::<DESCRIPTOR_LEN>().0.iter().take((*count).into());
     let offer = descriptors.find(|offer| offer[0] == PROTOCOL_DH_HMAC_CHAP).ok_or(why::NO_PROTOCOL)?;
     let lists = |offset: usize, len: u8, id: u8| offer[offset..][..LIST_LEN.min(len.into())].contains(&id);
     if !lists(4, offer[2], HASH_SHA_256) {

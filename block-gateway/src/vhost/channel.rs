@@ -101,7 +101,7 @@ fn peek(connection: &UnixStream) -> io::Result<([u8; HEADER_LEN], usize)> {
 
 fn message(request: u32, flags: u32, len: u32) -> [u8; HEADER_LEN] {
     let mut header = [0; HEADER_LEN];
-    for (place, number) in header.chunks_exact_mut(4).zip([request, VERSION | flags, len]) {
+    for (place, number) in header.as_chunks_mut::<4>().0.iter_mut().zip([request, VERSION | flags, len]) {
         place.copy_from_slice(&number.to_ne_bytes());
     }
     header

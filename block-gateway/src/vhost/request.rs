@@ -146,7 +146,7 @@ fn ranges(taken: &Taken, kind: u32, said: u64) -> Parsed {
     }
     let allowed = if kind == kind::WRITE_ZEROES { MAY_UNMAP } else { 0 };
     let mut ranges = Vec::with_capacity(count as usize);
-    for range in bytes.chunks_exact(RANGE_LEN) {
+    for range in bytes.as_chunks::<RANGE_LEN>().0 {
         let sector = u64::from_le_bytes(range[..8].try_into().expect("eight bytes"));
         let count = u32::from_le_bytes(range[8..12].try_into().expect("four bytes"));
         let flags = u32::from_le_bytes(range[12..].try_into().expect("four bytes"));

@@ -46,7 +46,7 @@ impl RootKey {
             return Err(BadRootKey);
         }
         let mut key = RootKey(Secret::new([0; ROOT_LEN]));
-        for (byte, pair) in key.0.expose_mut().iter_mut().zip(digits.chunks_exact(2)) {
+        for (byte, pair) in key.0.expose_mut().iter_mut().zip(digits.as_chunks::<2>().0) {
             let digit = |digit: u8| (digit as char).to_digit(16);
             let (Some(high), Some(low)) = (digit(pair[0]), digit(pair[1])) else { return Err(BadRootKey) };
             *byte = (high << 4 | low) as u8;

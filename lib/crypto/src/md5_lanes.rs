@@ -61,7 +61,7 @@ impl Stream {
         end.extend_from_slice(&bits.to_le_bytes());
         self.update(&end);
         let mut digest = [0; 16];
-        for (word, bytes) in self.state.iter().zip(digest.chunks_exact_mut(4)) {
+        for (word, bytes) in self.state.iter().zip(digest.as_chunks_mut::<4>().0) {
             bytes.copy_from_slice(&word.to_le_bytes());
         }
         digest

@@ -193,6 +193,7 @@ impl Stream {
     }
 }
 
+#[expect(deprecated, reason = "post-quantum key exchange needs aws-lc, a second library of cryptography beside ring")]
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

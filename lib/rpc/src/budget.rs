@@ -23,6 +23,7 @@ impl Budget {
     }
 
     /// Takes `bytes` if they fit.
+    #[allow(deprecated, reason = "the older Rust that deploy/cross-arm64.sh may install lacks `try_update`")]
     pub fn take(&self, bytes: usize) -> Option<Share> {
         let fitting = |used: usize| used.checked_add(bytes).filter(|sum| *sum <= self.max);
         self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fitting).ok()?;

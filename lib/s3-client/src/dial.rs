@@ -46,8 +46,8 @@ impl Destination {
     /// resolves names itself, so behind one only an address can be refused.
     pub async fn of_operator(platform: &Platform, addr: &str, has_proxy: bool) -> Result<Destination, ClientError> {
         let destination = match has_proxy {
-            true => Some(Destination::Name(addr.into()))
-                .filter(|_| !host_of(addr).trim_matches(['[', ']']).parse().is_ok_and(is_link_local)),
+            true => (!host_of(addr).trim_matches(['[', ']']).parse().is_ok_and(is_link_local))
+                .then(|| Destination::Name(addr.into())),
             false => Destination::checked(platform, addr, &|address| !is_link_local(address)).await?,
         };
         destination.ok_or(ClientError::LinkLocal)

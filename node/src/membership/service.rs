@@ -157,7 +157,7 @@ fn secret_of(digits: &str) -> Option<[u8; 32]> {
     if digits.len() != 64 || !digits.is_ascii() {
         return None;
     }
-    for (byte, pair) in secret.iter_mut().zip(digits.as_bytes().chunks_exact(2)) {
+    for (byte, pair) in secret.iter_mut().zip(digits.as_bytes().as_chunks::<2>().0) {
         *byte = u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()?;
     }
     Some(secret)
@@ -223,7 +223,9 @@ impl NodeService {
             let this = Rc::clone(&this);
             Box::pin(async move {
                 match &call.body {
-                    Request::JoinNode(ask) => return this.admit_node(ask).await.unwrap_or_else(Reply::of),
+                    Request::JoinNode(ask) => {
+                        return this.admit_node(ask).await.unwrap_or_else(|failure| Reply::of(Answer::Failed(failure)));
+                    }
                     Request::ExchangeAuthority(ask) => return this.exchange_step(ask).await,
                     Request::AddRootKey(ask) => {
                         return match this.root_keys.add(ask).await {
@@ -264,8 +266,8 @@ impl NodeService {
         })
     }
 
-    async fn admit_node(&self, ask: &JoinNode) -> Result<Reply, Answer> {
-        let refused = |code: u32, text: String| Answer::Failed(Failure::new(class::GIVE_UP, code, text));
+    async fn admit_node(&self, ask: &JoinNode) -> Result<Reply, Failure> {
+        let refused = |code: u32, text: String| Failure::new(class::GIVE_UP, code, text);
         let other = |error: &dyn std::fmt::Display| refused(code::OTHER, error.to_string());
         let (authority, trusted) = self.authority_here().await.map_err(|error| refused(code::CONFLICT, error.text))?;
         // Joins are refused during a rotation. This also keeps a caller with only a certificate of the old authority

@@ -73,8 +73,8 @@ impl Vitals {
         let is_awake = is_recent(self.last_ended.get());
         let starting = self.service.starting(now);
         let ignores_load = self.meta.platform().injected(InjectedBug::OwnQueueBlamesPeer);
-        let lag =
-            Some(self.meta.platform().meters().lag.take_period(now)).filter(|_| !ignores_load).unwrap_or_default();
+        let measured_lag = self.meta.platform().meters().lag.take_period(now);
+        let lag = if ignores_load { Default::default() } else { measured_lag };
         let mut beat = Heartbeat::default();
         let mut measures = Measures::default();
         let mut unmarked = Vec::new();

@@ -13,11 +13,10 @@ fn word(value: u64, at: u64) -> u64 {
 
 pub fn content(value: u64, size: usize) -> Bytes {
     let mut buffer = Buffer::stale(size);
-    let mut words = buffer.chunks_exact_mut(8);
-    for (at, chunk) in words.by_ref().enumerate() {
+    let (words, rest) = buffer.as_chunks_mut::<8>();
+    for (at, chunk) in words.iter_mut().enumerate() {
         chunk.copy_from_slice(&word(value, at as u64).to_le_bytes());
     }
-    let rest = words.into_remainder();
     rest.copy_from_slice(&word(value, size as u64 / 8).to_le_bytes()[..rest.len()]);
     buffer.freeze()
 }
@@ -29,11 +28,10 @@ pub fn difference(value: u64, offset: u64, bytes: &[u8]) -> Option<u64> {
     if *head != word(value, offset / 8).to_le_bytes()[inside..][..head.len()] {
         return Some(offset);
     }
-    let words = rest.chunks_exact(8);
+    let (words, tail) = rest.as_chunks::<8>();
     let first = (offset + head.len() as u64) / 8;
-    let tail = words.remainder();
     let last = first + words.len() as u64;
-    let wrong = words.zip(first..).find(|(bytes, at)| **bytes != word(value, *at).to_le_bytes());
+    let wrong = words.iter().zip(first..).find(|(bytes, at)| **bytes != word(value, *at).to_le_bytes());
     let wrong = wrong.map(|(_, at)| at * 8);
     wrong.or_else(|| (*tail != word(value, last).to_le_bytes()[..tail.len()]).then_some(last * 8))
 }

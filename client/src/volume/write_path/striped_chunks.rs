@@ -57,7 +57,7 @@ impl StripedChunks {
         let stripe = granted.cell_size.max(1) as usize * policy.needed();
         // A replay checks a record's data by one read.
         let len_max = READ_MAX.min(granted.capacity.min(chunk_len) / 2) as usize;
-        self.room.set(Some(StripeRoom { stripe, len_max }).filter(|_| policy.needed() > 1 && stripe <= len_max));
+        self.room.set((policy.needed() > 1 && stripe <= len_max).then_some(StripeRoom { stripe, len_max }));
     }
 }
 

@@ -178,7 +178,7 @@ pub fn decode_head(bytes: &[u8]) -> Result<(Head, Vec<Entry>), CodecError> {
     }
     let mut entries = Vec::with_capacity(usize::from(head.entries));
     let mut data_len = 0;
-    for at in whole[HEAD_LEN..].chunks_exact(ENTRY_LEN) {
+    for at in whole[HEAD_LEN..].as_chunks::<ENTRY_LEN>().0 {
         let start = u64_at(at, 0);
         let len = u32_at(at, 8);
         let kind = match start >> 56 {
@@ -200,12 +200,12 @@ pub fn decode_head(bytes: &[u8]) -> Result<(Head, Vec<Entry>), CodecError> {
 /// The ranges that the record before has changed, from the head and entries that [`decode_head`] has accepted. `None` if this
 /// record does not repeat them.
 pub fn earlier_ranges(head_and_entries: &[u8]) -> Option<Vec<Range<u64>>> {
-    let entries = head_and_entries.get(HEAD_LEN..)?.chunks_exact(ENTRY_LEN);
-    let range = |entry: &[u8]| {
+    let entries = head_and_entries.get(HEAD_LEN..)?.as_chunks::<ENTRY_LEN>().0.iter();
+    let range = |entry: &[u8; ENTRY_LEN]| {
         let start = u64_at(entry, 0) & ((1 << 56) - 1);
         start..start + u64::from(u32_at(entry, 12) & !EARLIER_FLAG)
     };
-    let ranges = Vec::from_iter(entries.filter(|entry| u32_at(entry, 12) & EARLIER_FLAG != 0).map(range));
+    let ranges = Vec::from_iter(entries.filter(|&entry| u32_at(entry, 12) & EARLIER_FLAG != 0).map(range));
     (!ranges.is_empty()).then_some(ranges)
 }
 

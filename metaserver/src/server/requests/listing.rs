@@ -95,7 +95,7 @@ pub(super) fn uploads(state: &dyn FrozenState, ask: &AskUploads) -> Result<Uploa
     let keys_with = |prefix: &str| keys::content(keys::table::UPLOAD, ask.bucket(), prefix);
     let end = keys::after_prefix(&keys_with(&ask.prefix));
     let mut page = UploadListing::default();
-    let mut jump = Some(after_marker(ask).max(keys_with(&ask.prefix))).filter(|_| max > 0);
+    let mut jump = (max > 0).then(|| after_marker(ask).max(keys_with(&ask.prefix)));
     while let Some(start) = jump.take().filter(|start| end.as_ref().is_none_or(|end| start < end)) {
         let mut add = |key: &[u8], value: &[u8]| {
             let row = UploadRow::from_bytes(value)?;

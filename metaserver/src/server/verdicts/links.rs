@@ -315,6 +315,6 @@ impl LinkJudge {
 
     fn ends(&self, one: &str, other: &str) -> Option<NodePair> {
         let name = |node: &str| self.machines.get_key_value(node).map(|(name, _)| Rc::clone(name));
-        Some([name(one.min(other))?, name(one.max(other))?]).filter(|_| one != other)
+        (one != other).then_some([name(one.min(other))?, name(one.max(other))?])
     }
 }

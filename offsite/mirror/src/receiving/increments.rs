@@ -150,7 +150,7 @@ impl RunningTransfer<'_> {
         let fetcher = Fetcher {
             context,
             throttle: &self.receiver.throttle,
-            reserve: Some(&self.receiver.reserve).filter(|_| !self.goal.is_final),
+            reserve: (!self.goal.is_final).then_some(&self.receiver.reserve),
             link: self.link,
             diff,
             takes_without_bytes: self.takes_without_bytes,

@@ -46,7 +46,8 @@ impl<'a> Cleaner<'a> {
 
     /// Deletes freed names and takes inventories for ever. A remote that is down delays this, but does not end it.
     pub async fn run(&self, inventory_period: Duration) -> Result<Infallible> {
-        Ok(try_join(self.keep_deleting(), self.keep_taking_inventory(inventory_period)).await?.0)
+        let Err(error) = try_join(self.keep_deleting(), self.keep_taking_inventory(inventory_period)).await;
+        Err(error)
     }
 
     /// Goes round the freed names, so that one which cannot be deleted holds no other up.

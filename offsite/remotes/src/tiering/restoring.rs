@@ -49,7 +49,8 @@ pub(super) async fn run(
     let (orders, mut ordered) = mpsc::unbounded_channel();
     let lanes = stream::poll_fn(|context| ordered.poll_recv(context));
     let rounds = lanes.map(|lane| restorer.round(lane)).buffer_unordered(LANES_MAX).try_collect::<()>();
-    Ok(try_join(restorer.order_rounds(orders), rounds).await?.0)
+    let Err(error) = try_join(restorer.order_rounds(orders), rounds).await;
+    Err(error)
 }
 
 impl<F: AsyncFn(TierEntry) -> Result<()>> Restorer<'_, F> {

@@ -101,7 +101,8 @@ async fn work(lease: Rc<Lease>) -> Result<Infallible> {
         restoring::run(site.clock(), meta, restores, async |entry| mover.fetch_blob(entry).await),
         mover.maintain(|| problem().unwrap_or_default()),
     );
-    Ok(try_join(transfers, cleaner.run(times.inventory)).await?.1)
+    let Err(error) = try_join(transfers, cleaner.run(times.inventory)).await;
+    Err(error)
 }
 
 impl Mover<'_> {
