@@ -153,11 +153,7 @@ impl Connection {
         body: RequestBody,
     ) -> Result<ClientResponse, ClientError> {
         self.sender.ready().await?;
-        let mut request = Request::builder().method(method).uri(target);
-        let given = |is_host| headers.iter().filter(move |(name, _)| (name == "host") == is_host);
-        for (name, value) in given(true).chain(given(false)) {
-            request = request.header(name.as_str(), value.as_str());
-        }
+        let mut request = request_with(headers).method(method).uri(target);
         for (name, value) in [("user-agent", USER_AGENT), ("accept", "*/*")] {
             if request.headers_ref().is_some_and(|headers| !headers.contains_key(name)) {
                 request = request.header(name, value);
@@ -292,5 +288,23 @@ impl Body for RequestBody {
             RequestBody::Whole(bytes) => SizeHint::with_exact(bytes.len() as u64),
             RequestBody::Channel { len, .. } => SizeHint::with_exact(*len),
         }
+    }
+}
+
+/// `host` comes first. The values are given as bytes, because a stored header such as a file's name need not be ASCII.
+fn request_with(headers: &[(String, String)]) -> hyper::http::request::Builder {
+    let given = |is_host| headers.iter().filter(move |(name, _)| (name == "host") == is_host);
+    let all = given(true).chain(given(false));
+    all.fold(Request::builder(), |request, (name, value)| request.header(name.as_str(), value.as_bytes()))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_header_that_is_not_ascii_is_sent_as_it_is() {
+        let value = "attachment; filename=\"résumé.pdf\"";
+        let request =
+            super::request_with(&[("content-disposition".into(), value.into())]).body(()).expect("it is valid");
+        assert_eq!(request.headers()["content-disposition"].as_bytes(), value.as_bytes());
     }
 }

@@ -335,7 +335,7 @@ mod tests {
     fn headers(pairs: &[(&'static str, &str)]) -> HeaderMap {
         let mut map = HeaderMap::new();
         for (name, value) in pairs {
-            map.append(*name, value.parse().unwrap());
+            map.append(*name, http::HeaderValue::from_bytes(value.as_bytes()).unwrap());
         }
         map
     }

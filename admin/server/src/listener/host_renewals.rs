@@ -57,7 +57,7 @@ fn head_of(ask: &RenewHost) -> ApiResult<Parts> {
     let mut request = http::Request::post(&ask.path).extension(peer);
     for header in &ask.headers {
         let (name, value) = header.split_once(':').ok_or_else(invalid)?;
-        request = request.header(name, value);
+        request = request.header(name, value.as_bytes());
     }
     Ok(request.body(()).map_err(|_| invalid())?.into_parts().0)
 }
