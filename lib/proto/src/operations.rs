@@ -127,7 +127,7 @@ operations! {
         DeleteAccessKey(meta::DeleteAccessKey) = 41 as body => Home::Root, FIRST, GATEWAY, ALWAYS,
             Changes::AccountsUnlessRootKey(&body.access_key).mirroring(Mirrored::AccessKey(&body.access_key));
         CreateSealingKey(sealing::CreateSealingKey) = 135 => Home::Root, level::TENANTS, GATEWAY, ALWAYS, NoDataset;
-        ResealSecrets(sealing::ResealSecrets) = 136 => Home::Root, level::TENANTS, LEADER, ALWAYS, NoDataset;
+        ResealSecrets(sealing::ResealSecrets) = 136 => Home::Everywhere, level::TENANTS, LEADER, ALWAYS, NoDataset;
         // Settings, versions and lifecycle. Lifecycle rules and released locks free space, so a full disk takes them.
         ConfigureBucket(bucket::ConfigureBucket) = 90 as body => Home::Partition, level_of_settings(&body.settings), GATEWAY, ALWAYS,
             Bucket(body.bucket());
@@ -226,7 +226,7 @@ operations! {
         CreateExport(export::CreateExport) = 140 => Home::Dataset, level::EXPORTS, GATEWAY, ALWAYS, NoDataset;
         DeleteExport(export::NamedExport) = 141 => Home::Dataset, level::EXPORTS, GATEWAY, ALWAYS, NoDataset;
         CloseExports(export::CloseExports) = 142 => Home::Dataset, level::EXPORTS, AND_HOSTS, ALWAYS, NoDataset;
-        MoveExport(export::MoveExport) = 143 => Home::Root, level::EXPORTS, GATEWAY, ALWAYS, NoDataset;
+        MoveExport(export::MoveExport) = 143 => Home::Partition, level::EXPORTS, GATEWAY, ALWAYS, NoDataset;
         // Tenants and their ledger.
         SuspendAccount(tenant::SuspendAccount) = 190 as body => Home::Everywhere, level::TENANT_LIMITS, GATEWAY, ALWAYS,
             Accounts.mirroring(Mirrored::AccountQuota(&body.account));

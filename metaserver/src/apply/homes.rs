@@ -54,10 +54,7 @@ impl Crossing {
 /// # Panics
 /// If the command has left its home.
 pub fn check(txn: &Txn<'_>, command: &Command) {
-    #[allow(clippy::disallowed_methods)]
-    if let Some(offence) = offence(txn, command)
-        && std::env::var_os("BIXI_HOMES").is_none()
-    {
+    if let Some(offence) = offence(txn, command) {
         panic!("{offence}");
     }
 }
@@ -71,29 +68,6 @@ pub(super) fn offence(txn: &Txn<'_>, command: &Command) -> Option<String> {
     // Any command notes in the cluster's row that a counter was wrong.
     accesses.retain(|access| access.table != "CLUSTER" || txn.counters.saturated().is_none());
     let has_volumes = |partition| partitions::has_volumes(txn, partition).unwrap_or(true);
-    #[allow(clippy::disallowed_methods)]
-    if std::env::var_os("BIXI_HOMES").is_some() {
-        let parts: BTreeSet<Partition> = accesses.iter().filter_map(partition_of).collect();
-        let named = parts.iter().all(|p| u32::from(p.0) == command.partition);
-        let mut lines = vec![format!("{name} {home:?} RAN named={named}")];
-        let mut left = accesses.clone();
-        while let Some(s) = stray(home, &left, &has_volumes) {
-            let kind = match s.home {
-                RowHome::Partition(_) => "Partition".to_owned(),
-                o => format!("{o:?}"),
-            };
-            lines.push(format!("{name} {home:?} {} {kind} {}", s.table, if s.is_write { "W" } else { "r" }));
-            left.remove(&s);
-        }
-        thread_local!(static SEEN: std::cell::RefCell<BTreeSet<String>> = Default::default());
-        for line in lines {
-            if SEEN.with_borrow_mut(|seen| seen.insert(line.clone())) {
-                use std::io::Write;
-                let mut file = std::fs::OpenOptions::new().append(true).create(true).open("/tmp/homes.log").unwrap();
-                file.write_all(format!("{line}\n").as_bytes()).unwrap();
-            }
-        }
-    }
     let Access { table, home: of_row, is_write } = stray(home, &accesses, &has_volumes)?;
     let verb = if is_write { "changes" } else { "reads" };
     Some(format!("{name} leaves its home, {home:?}: it {verb} a row of {table}, whose home is {of_row:?}"))

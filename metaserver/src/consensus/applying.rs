@@ -86,8 +86,7 @@ impl Replica {
         let hash_round = core.hash_round;
         let bad_mark_count = self.bad_marks().count();
         let mut txn = Txn::new(&self.0.store).with_mistakes(self.0.platform.injected_bugs());
-        #[allow(clippy::disallowed_methods)]
-        if self.0.platform.is_simulated() || std::env::var_os("BIXI_HOMES").is_some() {
+        if self.0.platform.is_simulated() {
             txn = txn.checking_homes();
         }
         let mut follow_up = FollowUp::default();

@@ -45,7 +45,7 @@ operations! {
             ByOwnRules.using_root_key(body.keys.first().map(|key| &key.row.root[..]));
         /// Asks all mounts of a tree to flush their writes.
         Flush(Named) = 15 => Home::Dataset, level::SITES, GATEWAY, ALWAYS, ByOwnRules;
-        Demote(Demote) = 16 => Home::Dataset, level::SITES, GATEWAY, ALWAYS, ByOwnRules;
+        Demote(Demote) = 16 => Home::Everywhere, level::SITES, GATEWAY, ALWAYS, ByOwnRules;
         Hear(Hear) = 17 => Home::Dataset, level::SITES, GATEWAY, ALWAYS, ByOwnRules;
         Promote(Promote) = 18 => Home::Dataset, level::SITES, GATEWAY, ALWAYS, ByOwnRules;
         Rejoin(Rejoin) = 19 => Home::Dataset, level::SITES, GATEWAY, ALWAYS, ByOwnRules;
