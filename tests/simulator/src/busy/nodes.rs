@@ -71,7 +71,8 @@ pub(super) fn replicas(site: &Site) -> impl Iterator<Item = MetaServer> {
 }
 
 pub(crate) fn leader(site: &Site) -> Option<MetaServer> {
-    replicas(site).filter(|server| server.replica().is_leader()).max_by_key(|server| server.replica().term())
+    let all = site.machines.iter().filter_map(|machine| Some(machine.serving.borrow().as_ref()?.servers())).flatten();
+    all.filter(|server| server.replica().is_leader()).max_by_key(|server| server.replica().term())
 }
 
 fn config(machine: &Rc<Machine>, policy: Redundancy) -> NodeConfig {

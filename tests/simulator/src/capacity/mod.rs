@@ -25,7 +25,6 @@ use crate::membership::site::{Machine, Site};
 
 const SEED: u64 = 1;
 const LIMIT: Duration = Duration::from_secs(600);
-const DISKS_EACH: u64 = 2;
 /// The nodes have heard of each other's disks by then.
 const SETTLING: Duration = Duration::from_secs(3);
 
@@ -37,8 +36,11 @@ pub struct Experiment {
     /// With --capacity: the reactors of each node.
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u64).range(1..=32))]
     pub cores: u64,
-    /// With --capacity: the requests under way on each reactor that serves S3.
-    #[arg(long, default_value_t = 32)]
+    /// With --capacity: the disks of each node.
+    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u64).range(2..=60))]
+    pub disks: u64,
+    /// With --capacity: the requests under way on each reactor that serves S3. The simulated disks keep large PUTs in memory.
+    #[arg(long, default_value_t = 32, default_value_if("capacity", "large-put", "4"))]
     pub clients: u64,
     /// With --capacity: the share of a core that each replica's reactor gets, in percent.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=100))]
@@ -72,7 +74,7 @@ impl Experiment {
         let simulation = Simulation::new(SEED, options);
         simulation.set_faults(false);
         let machines = (0..self.machines).map(|index| {
-            let mut machine = Machine::alone(&format!("n{index}"), DISKS_EACH);
+            let mut machine = Machine::alone(&format!("n{index}"), self.disks);
             machine.reactors = self.cores as usize;
             let mut times = machine.times.get();
             times.busy_percent = if self.leader_reads { u32::MAX } else { times.busy_percent };

@@ -15,7 +15,7 @@ pub fn price(work: Work) -> Duration {
         Work::DiskKib => 200,
         Work::Proposal => 17_000,
         Work::Apply => 26_000,
-        Work::TreeChange => 38_000,
+        Work::TreeChange => 70_000,
         Work::Lookup => 12_000,
         Work::RaftMessage => 3_000,
         Work::S3Request => 55_000,

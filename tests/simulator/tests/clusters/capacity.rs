@@ -2,8 +2,15 @@
 
 use simulator::capacity::{Experiment, Load};
 
-const THREE_NODES: Experiment =
-    Experiment { machines: 3, cores: 4, clients: 32, replica_percent: 100, leader_reads: false, counted_ms: 50 };
+const THREE_NODES: Experiment = Experiment {
+    machines: 3,
+    cores: 4,
+    disks: 4,
+    clients: 32,
+    replica_percent: 100,
+    leader_reads: false,
+    counted_ms: 50,
+};
 
 /// How many times as many requests `larger` serves.
 fn gain(load: Load, smaller: Experiment, larger: Experiment) -> f64 {
@@ -33,6 +40,6 @@ fn three_throttled_replicas_serve_far_more_gets_than_their_leader_alone() {
 
 #[test]
 fn twelve_nodes_take_three_times_the_large_puts_of_three() {
-    let three = Experiment { clients: 4, counted_ms: 200, ..THREE_NODES };
+    let three = Experiment { clients: 4, counted_ms: 300, ..THREE_NODES };
     assert!(gain(Load::LargePut, three, Experiment { machines: 12, ..three }) >= 3.0);
 }
