@@ -94,7 +94,7 @@ def clients(store: Store, load: str, concurrency: int) -> Iterator[list[int]]:
             if load == "create":
                 place = store.folder / f"mount{store.entry}"
                 place.mkdir()
-                stack.callback(subprocess.run, ["umount", "--lazy", "--quiet", place], check=False)
+                stack.callback(subprocess.call, ["umount", "--lazy", "--quiet", str(place)])
                 start([store.client, "mount", "files", str(place), *store.admin_flags])
                 store.wait_for("the tree is mounted", place.is_mount)
                 start([sys.executable, "-c", CREATOR, str(place / place.name), str(concurrency)])
@@ -103,16 +103,16 @@ def clients(store: Store, load: str, concurrency: int) -> Iterator[list[int]]:
         yield pids
 
 
-def measure(program: str, load: str, args: argparse.Namespace) -> Figures:
+def measure(program: str, load: str, percent: int, args: argparse.Namespace) -> Figures:
     line = f"{shlex.quote(program)} --threads={REACTORS}"
     with stores.bixi(line, stores.Shape(NODES, 2), args.program, args.parent) as store, contextlib.ExitStack() as stack:
         leader = int(store.ask("status")["meta"]["leader"].removeprefix("n"))
         pids = stack.enter_context(clients(store, load, args.concurrency))
         time.sleep(WARM_SECONDS)
-        for pid in pids if load == "get" and args.percent < 100 else []:
+        for pid in pids if load == "get" and percent < 100 else []:
             stack.enter_context(main_thread_held(pid, READER_SHARE))
-        for process in store.processes if args.percent < 100 else []:
-            stack.enter_context(main_thread_held(process.pid, args.percent / 100))
+        for process in store.processes if percent < 100 else []:
+            stack.enter_context(main_thread_held(process.pid, percent / 100))
         time.sleep(1)
         before = read(store, load)
         time.sleep(args.seconds)
@@ -123,9 +123,9 @@ def measure(program: str, load: str, args: argparse.Namespace) -> Figures:
     return Figures(requests / seconds, each_us[leader], (sum(each_us) - each_us[leader]) / (NODES - 1), idle_percent)
 
 
-def simulate(load: str, args: argparse.Namespace) -> str:
-    shape = [f"--machines={NODES}", f"--cores={REACTORS}", f"--clients={max(1, args.concurrency // (REACTORS - 1))}"]
-    command = [args.simulator, f"--capacity={load}", *shape, f"--replica-percent={args.percent}", "--counted-ms=500"]
+def simulate(load: str, percent: int, args: argparse.Namespace) -> str:
+    shape = [f"--machines={NODES}", f"--cores={REACTORS}", "--disks=2", f"--clients={max(1, args.concurrency // (REACTORS - 1))}"]
+    command = [args.simulator, f"--capacity={load}", *shape, f"--replica-percent={percent}", "--counted-ms=500"]
     # The real GETs are bounded by their clients, so the simulator says what the leader would serve alone.
     is_alone = load == "get"
     rate = float(subprocess.check_output([*command, *["--leader-reads"] * is_alone]).split()[0])
@@ -147,12 +147,12 @@ def main() -> None:
     head = ["request", "build", "% of a core", "a second", "simulated", "µs of the leader's thread", "of a follower's", "% idle"]
     rows = []
     for load in args.loads:
-        for args.percent in args.percents:
+        for percent in args.percents:
             for build, program in [("this", args.program), *([("other", args.beside)] if args.beside else [])]:
-                found = measure(program, load, args)
-                simulated = simulate(load, args) if build == "this" and args.percent < 100 else ""
+                found = measure(program, load, percent, args)
+                simulated = simulate(load, percent, args) if build == "this" and percent < 100 else ""
                 threads = map(number, (found.leader_us, found.follower_us, found.idle_percent))
-                rows.append([LOADS[load], build, str(args.percent), number(found.rate), simulated, *threads])
+                rows.append([LOADS[load], build, str(percent), number(found.rate), simulated, *threads])
     print(markdown(head, rows, without=[] if args.beside else ["build"]))
 
 

@@ -53,7 +53,7 @@ pub async fn serve(listener: Listener, meta: MetaClient, objects: Objects, key: 
 pub async fn spread(platform: Platform, listener: Listener, gateways: Vec<Remote<Rc<Gateway>>>, stop: Stop) {
     let stalls = Stalls::new(platform.clock().clone());
     let stall_check = platform.spawn_worker(stalls.clone());
-    let homes = Vec::from_iter(gateways.into_iter().map(|gateway| Home { gateway, moving: Arc::default() }));
+    let homes = Vec::from_iter(gateways.into_iter().map(|gateway| OtherGateway { gateway, moving: Arc::default() }));
     let hand_over = |stream: Stream| homes[home_of(source_of(&stream).ip(), homes.len())].hand_over(&platform, stream);
     tokio::select! {
         biased;
@@ -64,13 +64,13 @@ pub async fn spread(platform: Platform, listener: Listener, gateways: Vec<Remote
 }
 
 /// A gateway on another reactor.
-struct Home {
+struct OtherGateway {
     gateway: Remote<Rc<Gateway>>,
     /// Each connection on its way there holds a clone.
     moving: Arc<()>,
 }
 
-impl Home {
+impl OtherGateway {
     fn hand_over(&self, platform: &Platform, stream: Stream) {
         if Arc::strong_count(&self.moving) > MOVING_MAX {
             tracing::debug!(peer = stream.peer_addr(), "an NFS client was turned away: its reactor does not keep up");

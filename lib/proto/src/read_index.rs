@@ -4,7 +4,6 @@ use prost::Message;
 
 use crate::operations::{Ask, Query};
 use crate::query::FollowerTerm;
-use crate::service::Request;
 
 /// Asks the leader how far its log is committed.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -37,17 +36,6 @@ impl Query {
             Some(Ask::Object(_) | Ask::Objects(_) | Ask::Versions(_) | Ask::Uploads(_) | Ask::Parts(_)) => true,
             Some(Ask::Blob(_) | Ask::Chunks(_)) => true,
             Some(Ask::Cluster(_)) => self.generations.is_some(),
-            _ => false,
-        }
-    }
-}
-
-impl Request {
-    /// Whether a replica serves it on whichever reactor it arrives.
-    pub fn is_for_any_reactor(&self) -> bool {
-        match self {
-            Request::Query(query) => query.is_for_any_replica && query.is_lookup(),
-            Request::ReadIndex(_) | Request::FollowerTerm(_) => true,
             _ => false,
         }
     }

@@ -9,6 +9,15 @@ use crate::site::link::PeerQuestion;
 const READERS_AND_WRITERS: Roles = Roles::CHUNK.and(Roles::GATEWAY).and(Roles::VOLUME).and(Roles::MOUNT);
 
 impl Request {
+    /// Whether a replica serves it on whichever reactor it arrives.
+    pub fn is_for_any_reactor(&self) -> bool {
+        match self {
+            Request::Query(query) => query.is_for_any_replica && query.is_lookup(),
+            Request::ReadIndex(_) | Request::FollowerTerm(_) => true,
+            _ => false,
+        }
+    }
+
     /// Roles of which the caller must hold one.
     pub fn callers(&self) -> Roles {
         match self {

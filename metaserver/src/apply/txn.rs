@@ -119,7 +119,8 @@ impl<'a> Txn<'a> {
     fn note_access(&self, key: &[u8], value: Option<&[u8]>, is_write: bool) {
         if let Some(accesses) = &self.accesses {
             // A key of no table is reported as one that no command may use.
-            let (table, home) = keys::table::home_of(key, value).unwrap_or(("an unknown table", RowHome::EachReplica));
+            let (table, home) =
+                keys::row_home::home_of(key, value).unwrap_or(("an unknown table", RowHome::EachReplica));
             accesses.borrow_mut().insert(Access { table, home, is_write });
         }
     }

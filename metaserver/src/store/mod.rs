@@ -38,7 +38,7 @@ use std::sync::Arc;
 use platform::Platform;
 use platform::injected::InjectedBug;
 
-use self::buffer::{Fill, WriteBuffer};
+use self::buffer::{Fill, Position, WriteBuffer};
 use self::changes::Changes;
 pub use self::changes::{Batch, Visit};
 use self::damage::DamageRecord;
@@ -156,7 +156,7 @@ pub trait DiskStore {
     fn reader(&self, job: FrozenJob, kind: ReadKind) -> Result<Box<dyn FnOnce() + Send>, StoreFault>;
 
     /// The database in use, for other threads. Fails if the store is closed.
-    fn share(&self) -> Result<Arc<dyn shared::SharedDatabase>, StoreFault>;
+    fn share(&self) -> Result<Arc<dyn SharedDatabase>, StoreFault>;
 
     /// See [`StateStore::size_bytes`].
     fn size_bytes(&self) -> u64;
@@ -175,6 +175,21 @@ pub trait DiskStore {
 
     /// See [`StateStore::replace`]. Fails if the store is damaged or its disk is full.
     fn replace(&self, pages: &[Vec<(Vec<u8>, Vec<u8>)>]) -> Result<(), StoreFault>;
+}
+
+/// A database on a disk, for any thread. It does not keep the database from closing.
+pub trait SharedDatabase: Send + Sync {
+    /// Calls `read` with a snapshot, and may wait for the disk. Fails if the database is closed.
+    fn read(&self, read: &mut dyn FnMut(&dyn FrozenState)) -> Result<(), StoreFault>;
+
+    /// Makes a reader for the calling reactor.
+    fn cache_reader(&self) -> Rc<dyn CacheReader>;
+}
+
+/// Reads a database without waiting for the disk, and remembers the rows that are asked for most.
+pub trait CacheReader {
+    /// Calls `read`, and returns whether it has got all that it asked for. Rows that were read at another `frozen_end` are forgotten.
+    fn read(&self, frozen_end: Position, read: &mut dyn FnMut(&dyn FrozenState)) -> bool;
 }
 
 /// The state of one replica. Cheap to clone.

@@ -32,10 +32,10 @@ use self::errors::fault_of;
 use self::shared::{RocksView, SharedRocks};
 use self::staging::RocksStaging;
 use self::tombstones::{Tombstones, scan};
+use super::SharedDatabase;
 use super::changes::Changes;
 use super::damage::DamageRecord;
 use super::hot;
-use super::shared::SharedDatabase;
 use super::{DiskStore, FrozenJob, ReadKind, Staging, StoreFault, Visit, Writer};
 
 /// A RocksDB in a directory.

@@ -16,30 +16,15 @@ use std::time::Duration;
 use platform::Platform;
 use platform::injected::InjectedBug;
 
-use super::buffer::{BufferView, Position, WriteBuffer};
+use super::buffer::{BufferView, WriteBuffer};
 use super::memory::MemoryStore;
 use super::reads::{LOOKUP_ROWS_MAX, SIMULATED_MISS_ODDS};
-use super::{Database, FrozenState, StateStore, StoreFault, Visit, row_limit};
+use super::{CacheReader, Database, FrozenState, SharedDatabase, StateStore, StoreFault, Visit, row_limit};
 
 /// A reactor drops its cached rows this long after it began to keep them, so that an idle one has none.
 const CACHE_LIFE: Duration = Duration::from_secs(10);
 /// How often the lookup pool tries to take a snapshot between two freezes.
 const SNAPSHOT_ATTEMPTS: usize = 8;
-
-/// A database on a disk, for any thread. It does not keep the database from closing.
-pub trait SharedDatabase: Send + Sync {
-    /// Calls `read` with a snapshot, and may wait for the disk. Fails if the database is closed.
-    fn read(&self, read: &mut dyn FnMut(&dyn FrozenState)) -> Result<(), StoreFault>;
-
-    /// Makes a reader for the calling reactor.
-    fn cache_reader(&self) -> Rc<dyn CacheReader>;
-}
-
-/// Reads a database without waiting for the disk, and remembers the rows that are asked for most.
-pub trait CacheReader {
-    /// Calls `read`, and returns whether it has got all that it asked for. Rows that were read at another `frozen_end` are forgotten.
-    fn read(&self, frozen_end: Position, read: &mut dyn FnMut(&dyn FrozenState)) -> bool;
-}
 
 /// The state that a store has in use, for any thread. Its reads fail once that state is replaced or closed.
 #[derive(Clone)]

@@ -57,7 +57,6 @@ const NAMES: &[(&str, &str)] = &[
     ("floor", "layer"),
     ("gone", "disk failure"),
     ("greeting", "startup banner"),
-    ("home", "candidate disk"),
     ("laid_out", "restripe backlog"),
     ("lane", "blocking thread pool"),
     ("late", "restripe backlog or delayed response"),

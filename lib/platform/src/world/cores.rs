@@ -10,23 +10,21 @@ use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
-use super::executor::TaskKey;
 use super::timers::Timers;
 use crate::mailbox::Mailbox;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct CoreId(usize);
 
-#[derive(Default)]
-pub(crate) struct Cores {
-    all: RefCell<Vec<Core>>,
+pub(crate) struct Cores<Task> {
+    all: RefCell<Vec<Core<Task>>>,
     /// The cores that have ready tasks and are not running one, by the time at which they are free.
     due: RefCell<BinaryHeap<Reverse<(u64, CoreId)>>>,
     running: Cell<Option<CoreId>>,
 }
 
-struct Core {
-    ready: VecDeque<TaskKey>,
+struct Core<Task> {
+    ready: VecDeque<Task>,
     busy_until: u64,
     /// The part of a real core that it gets.
     share: f64,
@@ -34,7 +32,11 @@ struct Core {
     mailbox: Option<Arc<Mailbox>>,
 }
 
-impl Cores {
+impl<Task> Cores<Task> {
+    pub(crate) fn new() -> Cores<Task> {
+        Cores { all: RefCell::default(), due: RefCell::default(), running: Cell::default() }
+    }
+
     pub(crate) fn add(&self) -> CoreId {
         let mut all = self.all.borrow_mut();
         all.push(Core { ready: VecDeque::new(), busy_until: 0, share: 1.0, mailbox: None });
@@ -50,7 +52,7 @@ impl Cores {
     }
 
     /// Call it between polls only.
-    pub(crate) fn enqueue(&self, id: CoreId, task: TaskKey, now: u64, timers: &mut Timers) {
+    pub(crate) fn enqueue(&self, id: CoreId, task: Task, now: u64, timers: &mut Timers) {
         let core = &mut self.all.borrow_mut()[id.0];
         core.ready.push_back(task);
         if core.ready.len() == 1 {
@@ -59,7 +61,7 @@ impl Cores {
     }
 
     /// The next task of a core that is free. Work is charged to that core until [`Cores::end_poll`].
-    pub(crate) fn begin_poll(&self, now: u64) -> Option<TaskKey> {
+    pub(crate) fn begin_poll(&self, now: u64) -> Option<Task> {
         let mut due = self.due.borrow_mut();
         let Reverse((_, id)) = *due.peek().filter(|Reverse((free_at, _))| *free_at <= now)?;
         due.pop();
@@ -85,7 +87,7 @@ impl Cores {
     }
 
     /// The timer wakes nothing. It only keeps the clock from passing that moment.
-    fn make_due(&self, id: CoreId, core: &Core, now: u64, timers: &mut Timers) {
+    fn make_due(&self, id: CoreId, core: &Core<Task>, now: u64, timers: &mut Timers) {
         self.due.borrow_mut().push(Reverse((core.busy_until, id)));
         if core.busy_until > now {
             timers.register(core.busy_until, Waker::noop().clone());

@@ -96,7 +96,7 @@
 pub mod ledger;
 pub mod nfs;
 pub mod remotes;
-mod row_home;
+pub mod row_home;
 pub mod table;
 
 use types::ids::{BlobId, BucketId, ChunkId, DatasetId, DiskId, Partition, PlacementId, RemoteId, SessionId, VolumeId};

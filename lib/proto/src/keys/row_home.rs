@@ -2,44 +2,65 @@
 
 use types::ids::Partition;
 
-use super::{Counter, nfs, partition_of};
+use super::{Counter, ExportIndex, KMS_USES, nfs, partition_of, table};
 use crate::Encodable;
+use crate::bucket_snapshot::CloneRow;
 use crate::export::{ExportRow, Target};
 use crate::home::RowHome;
 use crate::remote::tiering::TierEntry;
+use crate::rows::BucketRow;
+use crate::site::rows::DatasetRow;
 
-pub(super) struct Row<'a> {
-    pub key: &'a [u8],
-    pub value: Option<&'a [u8]>,
+macro_rules! define_homes {
+    (|$row:ident| $($name:ident = $byte:literal => $home:expr;)*) => {
+        /// The name of a row's table, and the row's home. `None` if there is no such table.
+        ///
+        /// `key` may be only the start of a key. The partition is then unknown, as it is without a `value` for some tables.
+        pub fn home_of(key: &[u8], value: Option<&[u8]>) -> Option<(&'static str, RowHome)> {
+            use RowHome::{EachGroup, EachReplica, Partition, RootAlone, RootWithCopies};
+            let $row = Row { key, value };
+            match *key.first()? {
+                $(table::$name => Some((stringify!($name), $home)),)*
+                _ => None,
+            }
+        }
+    };
+}
+
+table::with_tables!(define_homes);
+
+struct Row<'a> {
+    key: &'a [u8],
+    value: Option<&'a [u8]>,
 }
 
 impl Row<'_> {
     /// The byte that parts some tables.
-    pub(super) fn part(&self) -> Option<u8> {
+    fn part(&self) -> Option<u8> {
         self.key.get(1).copied()
     }
 
     /// The key has a partition at this offset, or a number whose top bits are one.
-    pub(super) fn partition_at(&self, offset: usize) -> RowHome {
+    fn partition_at(&self, offset: usize) -> RowHome {
         let bytes = self.key.get(offset..).and_then(<[u8]>::first_chunk);
         RowHome::Partition(bytes.map(|bytes| Partition(u16::from_be_bytes(*bytes))))
     }
 
     /// The key ends with a bucket's number, behind an escaped name.
-    pub(super) fn partition_at_end(&self) -> RowHome {
+    fn partition_at_end(&self) -> RowHome {
         self.partition_at(self.key.len() - self.behind_escaped_name().len())
     }
 
     /// The value has the number of a bucket or volume.
-    pub(super) fn partition_in<R: Encodable>(&self, number: impl FnOnce(R) -> u64) -> RowHome {
+    fn partition_in<R: Encodable>(&self, number: impl FnOnce(R) -> u64) -> RowHome {
         RowHome::Partition(self.decoded().map(number).map(partition_of))
     }
 
-    pub(super) fn partition_of_tier_entry(&self) -> RowHome {
+    fn partition_of_tier_entry(&self) -> RowHome {
         RowHome::Partition(self.decoded().map(|entry: TierEntry| Partition(entry.partition as u16)))
     }
 
-    pub(super) fn home_of_counter(&self) -> RowHome {
+    fn home_of_counter(&self) -> RowHome {
         match Counter::ALL.into_iter().find(|counter| self.key.get(3) == Some(&(*counter as u8))) {
             Some(Counter::Session) => RowHome::EachGroup,
             Some(Counter::Disk) => RowHome::RootAlone,
@@ -52,7 +73,7 @@ impl Row<'_> {
         }
     }
 
-    pub(super) fn home_in_nfs(&self) -> RowHome {
+    fn home_in_nfs(&self) -> RowHome {
         match self.key.first_chunk().copied() {
             Some(nfs::ACCOUNTS) => RowHome::EachGroup,
             Some(nfs::LOCKED_FILES) => self.partition_at(18),
@@ -63,7 +84,7 @@ impl Row<'_> {
     }
 
     /// What follows the first escaped name in the key. It is empty if the key ends before.
-    pub(super) fn behind_escaped_name(&self) -> &[u8] {
+    fn behind_escaped_name(&self) -> &[u8] {
         let end = self.key.windows(2).position(|pair| pair == [0, 1]);
         end.map_or(&[], |at| &self.key[at + 2..])
     }
@@ -74,7 +95,7 @@ impl Row<'_> {
 }
 
 /// The volume or bucket of an export.
-pub(super) fn exported(export: ExportRow) -> u64 {
+fn exported(export: ExportRow) -> u64 {
     match export.target {
         Some(Target::Volume(target)) => target.volume,
         Some(Target::Directory(target)) => target.bucket,
@@ -87,7 +108,7 @@ mod tests {
     use types::ids::{BlobId, BucketId, ChunkId, DiskId, RemoteId, SessionId};
 
     use super::{Counter, Partition, RowHome};
-    use crate::keys::{self, BlobHolder, ExportIndex, table};
+    use crate::keys::{self, BlobHolder, ExportIndex};
     use crate::nfs::LockedFile;
     use crate::remote::rows::ChainId;
     use crate::rows::BucketRow;
@@ -118,17 +139,17 @@ mod tests {
         ];
         for key in all {
             assert_eq!(
-                table::home_of(&key, None).map(|found| found.1),
+                super::home_of(&key, None).map(|found| found.1),
                 Some(RowHome::Partition(Some(partition))),
                 "{key:x?}"
             );
         }
         let row = crate::encode(&BucketRow { id: number, ..BucketRow::default() });
         assert_eq!(
-            table::home_of(&keys::bucket("b"), Some(&row)),
+            super::home_of(&keys::bucket("b"), Some(&row)),
             Some(("BUCKET", RowHome::Partition(Some(partition))))
         );
-        assert_eq!(table::home_of(&keys::bucket("b"), None), Some(("BUCKET", RowHome::Partition(None))));
-        assert_eq!(table::home_of(&[0x7f], None), None);
+        assert_eq!(super::home_of(&keys::bucket("b"), None), Some(("BUCKET", RowHome::Partition(None))));
+        assert_eq!(super::home_of(&[0x7f], None), None);
     }
 }

@@ -13,7 +13,7 @@ use super::tombstones::{Reports, scan};
 use crate::store::buffer::Position;
 use crate::store::damage::DamageRecord;
 use crate::store::hot::{self, HotRows};
-use crate::store::shared::{CacheReader, SharedDatabase};
+use crate::store::{CacheReader, SharedDatabase};
 use crate::store::{FrozenState, StoreFault, Visit};
 
 #[derive(Clone)]

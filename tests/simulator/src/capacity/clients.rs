@@ -50,7 +50,7 @@ impl Load {
 
 /// What the clients of all reactors have done.
 #[derive(Default)]
-pub(super) struct Tally(Mutex<Counts>);
+pub(super) struct Progress(Mutex<Counts>);
 
 #[derive(Default)]
 struct Counts {
@@ -59,7 +59,7 @@ struct Counts {
     first_error: Option<String>,
 }
 
-impl Tally {
+impl Progress {
     /// The requests that have been answered. Fails if one has failed.
     pub(super) fn count(&self) -> Result<u64, String> {
         let counts = self.counts();
@@ -88,23 +88,28 @@ pub(super) async fn prepare(stack: ClientStack, load: Load) -> Outcome {
 }
 
 /// Runs the clients of one reactor until the simulation ends, or a request fails.
-pub(super) async fn send_requests(stack: ClientStack, load: Load, client_count: u64, tally: Arc<Tally>) {
+pub(super) async fn send_requests(stack: ClientStack, load: Load, client_count: u64, progress: Arc<Progress>) {
     let work = async {
         let directory =
-            if load == Load::Create { Some(Directory::mount(&stack, tally.next_number()).await?) } else { None };
+            if load == Load::Create { Some(Directory::mount(&stack, progress.next_number()).await?) } else { None };
         let clients = (0..client_count).map(|_| {
-            let client = send_in_turn(stack.clone(), directory.clone(), load, Arc::clone(&tally));
+            let client = send_in_turn(stack.clone(), directory.clone(), load, Arc::clone(&progress));
             stack.meta.platform().tasks().spawn(client)
         });
         select_all(clients).await.0?
     };
     let ended: Outcome = work.await;
-    tally.counts().first_error = ended.err().map(|error| error.to_string());
+    progress.counts().first_error = ended.err().map(|error| error.to_string());
 }
 
-async fn send_in_turn(stack: ClientStack, directory: Option<Rc<Directory>>, load: Load, tally: Arc<Tally>) -> Outcome {
+async fn send_in_turn(
+    stack: ClientStack,
+    directory: Option<Rc<Directory>>,
+    load: Load,
+    progress: Arc<Progress>,
+) -> Outcome {
     loop {
-        let number = tally.next_number();
+        let number = progress.next_number();
         stack.meta.platform().charge(Work::S3Request, 1);
         match (load, &directory) {
             (_, Some(directory)) => _ = create(&directory.mount, directory.inode, number, mode::FILE).await?,
@@ -112,7 +117,7 @@ async fn send_in_turn(stack: ClientStack, directory: Option<Rc<Directory>>, load
             (Load::LargePut, None) => put(&stack, number, LARGE_LEN).await?,
             (Load::Put | Load::Create, None) => put(&stack, number, SMALL_LEN).await?,
         }
-        tally.counts().ended += 1;
+        progress.counts().ended += 1;
         platform::tasks::yield_now().await;
     }
 }

@@ -18,7 +18,7 @@ use platform::sim::{SimOptions, Simulation};
 use types::redundancy::Redundancy;
 
 pub use self::clients::Load;
-use self::clients::{Tally, prepare, send_requests};
+use self::clients::{Progress, prepare, send_requests};
 use crate::busy::nodes::{self, WholeNode};
 use crate::draw::Draw;
 use crate::membership::site::{Machine, Site};
@@ -94,25 +94,25 @@ impl Experiment {
         let leader = nodes::leader(site).ok_or("there is no leader")?;
         let leads = |node: &&Rc<WholeNode>| node.stack.meta.peers().is_local(leader.replica().address());
         let leaders_reactor = nodes.iter().find(leads).ok_or("the leader is on no node")?.platform().reactor().clone();
-        let tally = Arc::new(Tally::default());
+        let progress = Arc::new(Progress::default());
         for node in &nodes {
             node.platform().hold_to_share(f64::from(self.replica_percent) / 100.0);
             let first = Remote::new(node.platform(), node.stack.clone());
             let stacks: Vec<_> = [&first].into_iter().chain(&node.others).collect();
             for stack in &stacks[platform::reactor::serving(stacks.len())] {
-                let tally = Arc::clone(&tally);
+                let progress = Arc::clone(&progress);
                 stack.send(move |stack| {
-                    stack.meta.platform().clone().tasks().spawn(send_requests(stack, load, self.clients, tally));
+                    stack.meta.platform().clone().tasks().spawn(send_requests(stack, load, self.clients, progress));
                 });
             }
         }
         clock.sleep(load.warm_up()).await;
         let counted = Duration::from_millis(self.counted_ms);
         let busy_before = leaders_reactor.busy_time();
-        let count_before = tally.count()?;
+        let count_before = progress.count()?;
         clock.sleep(counted).await;
         Ok(Capacity {
-            requests_per_s: (tally.count()? - count_before) as f64 / counted.as_secs_f64(),
+            requests_per_s: (progress.count()? - count_before) as f64 / counted.as_secs_f64(),
             leader_busy: (leaders_reactor.busy_time() - busy_before).div_duration_f64(counted),
         })
     }
