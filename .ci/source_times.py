@@ -51,8 +51,9 @@ def is_latest(note: pathlib.Path) -> bool:
     """Whether cargo has built no package of ours since."""
     noted_at = note.stat().st_mtime_ns
     target = note.parent.parent
-    stamps = (stamp for profile in ("release", "dist") for stamp in target.glob(f"{profile}/.fingerprint/*/invoked.timestamp"))
-    built = (stamp for stamp in stamps if stamp.parent.name.startswith(("bixi", "xtask")))
+    packages = (package for profile in ("release", "dist") for package in target.glob(f"{profile}/build/*"))
+    ours = (package for package in packages if package.name.startswith(("bixi", "xtask")))
+    built = (stamp for package in ours for stamp in package.glob("*/fingerprint/invoked.timestamp"))
     return all(stamp.stat().st_mtime_ns <= noted_at for stamp in built)
 
 

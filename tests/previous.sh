@@ -29,11 +29,7 @@ build() {
   git archive "$revision" | tar -x -C "$home/tree"
   # A program that is measured links RocksDB as its release compiled it.
   if [ "$folder" = "$target/previous-optimised" ]; then "$home/tree/metaserver/rocksdb.sh" "$target/rocksdb" >&2; fi
-  for part in build deps .fingerprint; do
-    if [ -d "$target/release/$part" ]; then
-      cp -a "$target/release/$part" "$home/build/release/"
-    fi
-  done
+  if [ -d "$target/release/build" ]; then cp -a "$target/release/build" "$home/build/release/"; fi
   (cd "$home/tree" && find . -name '*.rs' -exec touch {} + && CARGO_TARGET_DIR="$home/build" cargo build "${flags[@]}" --release --locked --package bixi)
   mv "$home/build/release/bixi" "$home/bixi"
   rm -rf "$home/build" "$home/tree"

@@ -29,7 +29,7 @@ PROJECT = {
     "types/src/lib.rs": "",
     "metaserver/rocksdb.sh": """#!/bin/bash
         mkdir -p .cargo "$1/1" && touch .cargo/machine.toml
-        until compgen -G "$1/../*/deps/libbixi_types*.rlib" >/dev/null; do sleep 0.1; done
+        until compgen -G "$1/../*/build/bixi-types/*/out/libbixi_types*.rlib" >/dev/null; do sleep 0.1; done
         [ -f rocksdb.built ] || touch rocksdb.built "$1/1/librocksdb.a"
     """,
     ".gitignore": "/.cargo\n/rocksdb.built\n/Cargo.lock\n",
