@@ -41,6 +41,8 @@ BUDGETS = {
     "bytes copied or zeroed for a byte: PUT of 4 KiB": 110,
 }
 TRIES, IDLE_S = 3, 2
+# On average, this part of an object comes from the other two machines.
+REMOTE_SHARE = 2 / 3
 SMALL_AT_ONCE, LARGE_AT_ONCE = 16, 4
 
 
@@ -98,7 +100,12 @@ class Meter:
         self.hardware, self.idle = hardware, Cost(0, 0, 0, 0, 0)
         _, self.node, self.other = by_role(nodes)
         S3(self.node.access).send("PUT", "")
-        self.idle = self.cost_of(lambda: time.sleep(IDLE_S), IDLE_S)
+
+        def idle_cost() -> Cost | None:
+            cost = self.cost_of(lambda: time.sleep(IDLE_S), IDLE_S)
+            return cost if cost.written < MIB else None
+
+        self.idle = wait_for("the new stores have filled their spare slots with zeros", idle_cost, 120)
 
     def cost_of(self, work, units: int) -> Cost:
         before, began = self.hardware.spent(), time.monotonic()
@@ -184,12 +191,14 @@ def test_objects(meter):
     _, packed_get = costs(64 * KIB, 240, SMALL_AT_ONCE)
     put, get = costs(MIB, 100, LARGE_AT_ONCE)
     assert put.network > 0.9 * MIB and put.copied > MIB and get.socket_calls > 4, "the counters miss something"
+    # A half or a quarter of a chunk's data lies on the reader's machine, by chance. All copies but one are of the bytes that do not.
+    get_copied = MIB + (get.copied - MIB) * (REMOTE_SHARE * MIB / get.network)
     counts = {
         "network bytes for a byte: reads of packed objects": packed_get.network / (64 * KIB),
         "socket calls: PUT of 1 MiB": put.socket_calls,
         "socket calls: GET of 1 MiB": get.socket_calls,
         "bytes copied or zeroed for a byte: PUT of 1 MiB": put.copied / MIB,
-        "bytes copied or zeroed for a byte: GET of 1 MiB": get.copied / MIB,
+        "bytes copied or zeroed for a byte: GET of 1 MiB": get_copied / MIB,
         "bytes copied or zeroed for a byte: PUT of 4 KiB": tiny_put.copied / (4 * KIB),
     }
     assert_within(BUDGETS, counts)
