@@ -17,6 +17,7 @@ pub mod classes;
 pub mod cluster;
 pub mod damage;
 pub mod disks;
+pub mod encryption;
 pub mod event_targets;
 pub mod exports;
 pub mod history;

@@ -12,7 +12,7 @@ use crate::{
     usage,
 };
 use crate::{
-    bucket_snapshots, buckets, cluster, disks, event_targets, keys, kms, process, sign_in, sites, space, status,
+    bucket_snapshots, buckets, cluster, disks, encryption, event_targets, keys, kms, process, sign_in, sites, space, status,
 };
 use crate::{
     exports, ledger, provisioned_trees, tree_mounts, tree_paths, trees, volume_claims, volume_data, volume_groups,
@@ -288,6 +288,8 @@ routes! {
     Root POST "/v1/event-targets/grants" event_targets::GrantEventTarget => 204 NoContent;
     /// Remove a stored target for events.
     Root POST "/v1/event-targets/delete" event_targets::DeleteEventTarget => 204 NoContent;
+    /// Show what is encrypted, and who holds the keys.
+    Root GET "/v1/encryption" encryption::GetEncryption => 200 encryption::Encryption;
     /// List KMS keys.
     Root GET "/v1/kms/keys" kms::ListKmsKeys => 200 kms::KmsKeyList;
     /// Create, disable, enable, rotate or delete a KMS key.

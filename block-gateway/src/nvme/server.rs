@@ -128,7 +128,7 @@ impl Server {
         meter.tenant.require_active(self.platform().clock()).await.map_err(io::Error::other)?;
         let mut chap_key = None;
         if found.row.requires_chap {
-            let key = exports.chap_key(found.row.id).await.map_err(io::Error::other)?;
+            let key = exports.chap_key(&found.row).await.map_err(io::Error::other)?;
             chap_key = Some(key.ok_or_else(|| io::Error::other("the cluster has no sealing key"))?);
         }
         let (size, used) = self.size_and_used(&found.name, target).await.map_err(io::Error::other)?;

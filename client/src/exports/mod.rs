@@ -11,7 +11,7 @@ use async_recursion::async_recursion as boxed;
 use crypto::hash::{constant_time_eq, hex_encode, hmac_sha256};
 use crypto::secret::Secret;
 use proto::export::{
-    AskExports, CreateExport, ExportTotals, ListedExport, MoveExport, NamedExport, NvmePort, PAGE, Selection,
+    AskExports, CreateExport, ExportRow, ExportTotals, ListedExport, MoveExport, NamedExport, NvmePort, PAGE, Selection,
 };
 use proto::keys::partition_of;
 use proto::operations::Body;
@@ -25,6 +25,7 @@ use crate::lookups::ChangeCount;
 use crate::meta::{MetaClient, MetaError};
 
 const SECRET_LEN: usize = 16;
+const NAMES: &str = "export names";
 
 /// The exports of the cluster, for one reactor of a gateway. Cheap to clone.
 #[derive(Clone)]
@@ -46,28 +47,33 @@ impl ExportClient {
         self.level.has(level::NFS4).await
     }
 
-    /// A key that only gateways have; `None` below the feature level of exports.
+    /// The key for `purpose` of this export, which only gateways have. `None` below the feature level of exports.
     #[boxed(?Send)]
-    pub async fn key(&self, purpose: &str) -> Result<Option<Secret<[u8; 32]>>, ObjectError> {
+    pub async fn key(&self, export: &ExportRow, purpose: &str) -> Result<Option<Secret<[u8; 32]>>, ObjectError> {
+        let _ = export;
+        Ok(self.possible_keys(purpose).await?.pop())
+    }
+
+    /// The keys that [`ExportClient::key`] returns for any export. A secret that none of them has made is refused without a query.
+    #[boxed(?Send)]
+    pub async fn possible_keys(&self, purpose: &str) -> Result<Vec<Secret<[u8; 32]>>, ObjectError> {
         if !self.level.has(level::EXPORTS).await? {
-            return Ok(None);
+            return Ok(Vec::new());
         }
-        Ok(self.accounts.sealer().await?.derive(purpose))
+        Ok(Vec::from_iter(self.accounts.sealer().await?.derive(purpose)))
     }
 
     /// The name by which a client asks for an export. It is secret.
     #[boxed(?Send)]
-    pub async fn wire_name(&self, id: u64) -> Result<Option<String>, ObjectError> {
-        let key = self.key("export names").await?;
-        let mac = key.map(|key| hmac_sha256(key.expose(), &[&id.to_be_bytes()]));
-        Ok(mac.map(|mac| wire_name(id, &hex_encode(&mac[..SECRET_LEN]))))
+    pub async fn wire_name(&self, export: &ExportRow) -> Result<Option<String>, ObjectError> {
+        Ok(self.key(export, NAMES).await?.map(|key| name_under(&key, export.id)))
     }
 
     /// The key of an export that requires DH-HMAC-CHAP.
     #[boxed(?Send)]
-    pub async fn chap_key(&self, id: u64) -> Result<Option<Secret<[u8; 32]>>, ObjectError> {
-        let key = self.key("export chap keys").await?;
-        Ok(key.map(|key| Secret::new(hmac_sha256(key.expose(), &[&id.to_be_bytes()]))))
+    pub async fn chap_key(&self, export: &ExportRow) -> Result<Option<Secret<[u8; 32]>>, ObjectError> {
+        let key = self.key(export, "export chap keys").await?;
+        Ok(key.map(|key| Secret::new(hmac_sha256(key.expose(), &[&export.id.to_be_bytes()]))))
     }
 
     /// The NVMe/TCP ports of the nodes that are running.
@@ -81,10 +87,13 @@ impl ExportClient {
     #[boxed(?Send)]
     pub async fn admit(&self, name: &str, client: IpAddr) -> Result<Option<ListedExport>, ObjectError> {
         let Some(id) = parse_id(public_part(name)) else { return Ok(None) };
-        if !self.wire_name(id).await?.is_some_and(|right| constant_time_eq(right.as_bytes(), name.as_bytes())) {
+        let is_right = |right: String| constant_time_eq(right.as_bytes(), name.as_bytes());
+        if !self.possible_keys(NAMES).await?.iter().any(|key| is_right(name_under(key, id))) {
             return Ok(None);
         }
-        Ok(self.get(id).await?.filter(|listed| listed.row.admits(client)))
+        let Some(listed) = self.get(id).await?.filter(|listed| listed.row.admits(client)) else { return Ok(None) };
+        // The thief of an earlier sealing key can compute a name for any export.
+        Ok(self.wire_name(&listed.row).await?.is_some_and(is_right).then_some(listed))
     }
 
     pub async fn get(&self, id: u64) -> Result<Option<ListedExport>, ObjectError> {
@@ -144,4 +153,8 @@ impl ExportClient {
     pub async fn move_to(&self, id: u64, inode: u64) -> Result<(), MetaError> {
         self.meta.command(partition_of(id), Body::MoveExport(MoveExport { id, inode })).await.map(drop)
     }
+}
+
+fn name_under(key: &Secret<[u8; 32]>, id: u64) -> String {
+    wire_name(id, &hex_encode(&hmac_sha256(key.expose(), &[&id.to_be_bytes()])[..SECRET_LEN]))
 }

@@ -14,7 +14,7 @@ use client::exports::connections::Connections;
 use client::meta::MetaClient;
 use lru::LruCache;
 use nfs3_types::nfs3::nfsstat3;
-use proto::export::{DirectoryTarget, ListedExport, Selection};
+use proto::export::{DirectoryTarget, ExportRow, ListedExport, Selection};
 use proto::query::AskAll;
 use proto::tree::errno::Errno;
 
@@ -100,7 +100,7 @@ impl Exports {
         };
         let tenant = self.meta.tenants().account(&listed.row.account);
         let is_active = tenant.require_active(self.meta.platform().clock()).await.is_ok();
-        let export = self.key(listed.row.id).await?.and_then(|key| Export::new(listed, key));
+        let export = self.key(&listed.row).await?.and_then(|key| Export::new(listed, key));
         Ok(export.filter(|export| is_active && export.admits(peer)))
     }
 
@@ -122,18 +122,26 @@ impl Exports {
     }
 
     async fn try_load(&self, id: u64, handle: &[u8]) -> Result<Rc<Export>> {
-        let key = self.key(id).await?.filter(|key| key.decode(handle).is_some());
+        let possible = self.client.possible_keys(&self.purpose()).await.map_err(errno)?;
+        if !possible.iter().any(|key| HandleKey::of_export(key.expose(), id).decode(handle).is_some()) {
+            return Err(Status(nfsstat3::NFS3ERR_BADHANDLE));
+        }
+        let listed = self.client.get(id).await.map_err(errno)?.ok_or(Errno::Stale)?;
+        let key = self.key(&listed.row).await?.filter(|key| key.decode(handle).is_some());
         let key = key.ok_or(Status(nfsstat3::NFS3ERR_BADHANDLE))?;
-        let listed = self.client.get(id).await.map_err(errno)?;
-        let export = Rc::new(listed.and_then(|listed| Export::new(listed, key)).ok_or(Errno::Stale)?);
+        let export = Rc::new(Export::new(listed, key).ok_or(Errno::Stale)?);
         self.cached.borrow_mut().put(id, Rc::clone(&export));
         Ok(export)
     }
 
-    /// The key for an export's file handles. It rejects handles from before a recovery of the metadata, because their
-    /// clients have cached state that may be lost.
-    async fn key(&self, id: u64) -> client::trees::Result<Option<HandleKey>> {
-        let purpose = format!("export handles {}", self.meta.peers().incarnation().own());
-        Ok(self.client.key(&purpose).await.map_err(errno)?.map(|key| HandleKey::of_export(key.expose(), id)))
+    /// The key for an export's file handles.
+    async fn key(&self, export: &ExportRow) -> client::trees::Result<Option<HandleKey>> {
+        let key = self.client.key(export, &self.purpose()).await.map_err(errno)?;
+        Ok(key.map(|key| HandleKey::of_export(key.expose(), export.id)))
+    }
+
+    /// Handles from before a recovery of the metadata are rejected, because their clients have cached state that may be lost.
+    fn purpose(&self) -> String {
+        format!("export handles {}", self.meta.peers().incarnation().own())
     }
 }

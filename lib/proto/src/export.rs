@@ -54,6 +54,12 @@ pub struct ExportRow {
     /// While it exists, no other holder gets an export of the same volume.
     #[prost(bool, tag = "14")]
     pub is_exclusive: bool,
+    /// Its clients must use TLS. Since feature level 44.
+    #[prost(bool, tag = "15")]
+    pub requires_tls: bool,
+    /// The generation of the sealing key from which its secrets are derived. Apply fills it in. Since feature level 44.
+    #[prost(uint64, tag = "16")]
+    pub sealing_generation: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Oneof)]

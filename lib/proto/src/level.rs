@@ -49,10 +49,11 @@
 //! | 41 | lasting opens and share denials of NFS clients are stored, and keep deleted files, which count against quotas; a client has several sessions at one gateway; the small pieces of a file go to a remote as one blob, and a copy by S3 shares cold pieces |
 //! | 42 | large changes of a volume go straight into stripes; an object whose bytes change loses the MD5 that rclone keeps |
 //! | 43 | new volumes are made in partition 0, and new buckets in the other partition that has the fewest |
+//! | 44 | root keys can be wrapped by a key service; hosts are revoked with their key; the sealing key has generations, which node secrets wrap; exports and NFS clients can need TLS |
 
 pub const FIRST: u64 = 1;
 /// The level of this version.
-pub const CURRENT: u64 = 43;
+pub const CURRENT: u64 = 44;
 /// From this level on chunks are transcoded, redundancy can be changed and buckets go to the trash.
 pub const TRANSCODE: u64 = 2;
 /// From this level on there are volumes.
@@ -236,5 +237,13 @@ pub const STRIPED_CHANGES: u64 = 42;
 pub const NO_STALE_MD5: u64 = 42;
 /// From this level on the metadata chooses the partition of a new bucket, and restores and the mirror keep buckets and volumes apart.
 pub const VOLUMES_APART: u64 = 43;
+/// From this level on a directory can hold its root keys wrapped by a key service, and the cluster records keys that have lain plain.
+pub const WRAPPED_ROOT_KEYS: u64 = 44;
+/// From this level on the hosts of a deleted access key can be revoked.
+pub const REVOKED_HOSTS: u64 = 44;
+/// From this level on all secrets that a node holds can be replaced.
+pub const SECRET_ROTATION: u64 = 44;
+/// From this level on an export can demand TLS, and the row of an NFS client records it.
+pub const NFS_TLS: u64 = 44;
 /// The feature level that is assumed for a mount which does not report one. Only one release had such mounts.
 pub const OF_FIRST_MOUNTS: u64 = 12;

@@ -49,6 +49,7 @@ pub mod operator_setting;
 pub mod outcome;
 pub mod periodic_check;
 pub mod plans;
+pub mod protection;
 pub mod query;
 pub mod question;
 pub mod read_index;

@@ -223,7 +223,8 @@ operations! {
         ChangeRemote(Box<remote::change::ChangeRemote>) = 180 as body
             => CommandRule::of_inner(&body.change, remote::change::RemoteChange::rule, level::REMOTES);
         // Exports.
-        CreateExport(export::CreateExport) = 140 => Home::Dataset, level::EXPORTS, GATEWAY, ALWAYS, NoDataset;
+        CreateExport(export::CreateExport) = 140 as body
+            => Home::Dataset, if body.row.requires_tls { level::NFS_TLS } else { level::EXPORTS }, GATEWAY, ALWAYS, NoDataset;
         DeleteExport(export::NamedExport) = 141 => Home::Dataset, level::EXPORTS, GATEWAY, ALWAYS, NoDataset;
         CloseExports(export::CloseExports) = 142 => Home::Dataset, level::EXPORTS, AND_HOSTS, ALWAYS, NoDataset;
         MoveExport(export::MoveExport) = 143 => Home::Partition, level::EXPORTS, GATEWAY, ALWAYS, NoDataset;

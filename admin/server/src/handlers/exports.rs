@@ -209,7 +209,7 @@ impl AdminCall {
     }
 
     async fn with_access(&self, export: &ListedExport) -> ApiResult<ExportAccess> {
-        let name = self.exports().wire_name(export.row.id).await.map_err(object_error)?.ok_or_else(no_export)?;
+        let name = self.exports().wire_name(&export.row).await.map_err(object_error)?.ok_or_else(no_export)?;
         let is_volume = export.row.volume().is_some();
         Ok(ExportAccess {
             export: self.describe_export(export),

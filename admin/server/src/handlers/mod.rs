@@ -14,6 +14,7 @@ mod classes;
 mod cluster;
 mod damage;
 mod disks;
+mod encryption;
 mod event_targets;
 mod exports;
 mod jobs;

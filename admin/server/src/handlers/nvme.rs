@@ -51,7 +51,7 @@ impl AdminCall {
     pub(super) async fn nvme_access(&self, export: &ListedExport, wire_name: &str) -> ApiResult<Option<NvmeAccess>> {
         let Some(ports) = self.nvme_ports(export).await? else { return Ok(None) };
         let key =
-            self.exports().chap_key(export.row.id).await.map_err(object_error)?.filter(|_| export.row.requires_chap);
+            self.exports().chap_key(&export.row).await.map_err(object_error)?.filter(|_| export.row.requires_chap);
         let chap_secret = key.map(|key| chap::secret_text(key.expose()));
         Ok(Some(NvmeAccess { nqn: names::nqn(wire_name), chap_secret, ..ports }))
     }

@@ -107,6 +107,7 @@ impl Reporter {
             unsealed_volume_bytes: unsealed_bytes.unwrap_or(0),
             cold_node,
             stopped_replicas: local.iter().flat_map(|local| local.stopped_replicas()).collect(),
+            protection: None,
             failing_worker: longest_failing_worker(self.meta.platform()),
         })
     }

@@ -86,6 +86,9 @@ pub struct ServerReport {
     pub cold_node: Option<crate::cold_reads::ColdNode>,
     #[prost(message, repeated, tag = "17")]
     pub stopped_replicas: Vec<StoppedReplica>,
+    /// Absent from older nodes.
+    #[prost(message, optional, tag = "18")]
+    pub protection: Option<crate::protection::ProtectionReport>,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -218,6 +221,9 @@ pub struct HealthView {
     /// The first targets for events that buckets name, and that no node has.
     #[prost(string, repeated, tag = "27")]
     pub lacking_targets: Vec<String>,
+    /// Absent from older leaders.
+    #[prost(message, optional, tag = "28")]
+    pub secrets: Option<crate::protection::SecretsHealth>,
 }
 
 /// A replica whose file system cannot hold a snapshot beside its state.

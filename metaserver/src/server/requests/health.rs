@@ -128,6 +128,7 @@ impl HealthReports {
                 false => Vec::new(),
             },
             site: None,
+            secrets: None,
             remotes: Vec::new(),
             trees_with_saved_changes: context.trees_with_saved_changes.borrow().clone(),
         };

@@ -276,7 +276,8 @@ impl Site {
             ..ExportRow::default()
         };
         let id = exports.create(number, CreateExport { row, lifetime_ms: 0 }).await.expect("an export");
-        (id, exports.wire_name(id).await.expect("a leader").expect("the feature level"))
+        let listed = exports.get(id).await.expect("a leader").expect("it exists");
+        (id, exports.wire_name(&listed.row).await.expect("a leader").expect("the feature level"))
     }
 
     pub async fn delete(&self, export: u64) {

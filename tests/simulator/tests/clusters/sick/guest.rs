@@ -138,5 +138,6 @@ async fn export_volume(server: Rc<Server>) -> String {
     let row = ExportRow { account: "root".into(), networks: vec!["0.0.0.0/0".into()], target, ..ExportRow::default() };
     let exports = ExportClient::new(meta);
     let id = exports.create(volume, CreateExport { row, lifetime_ms: 0 }).await.expect("an export");
-    names::nqn(&exports.wire_name(id).await.expect("a leader").expect("the feature level"))
+    let listed = exports.get(id).await.expect("a leader").expect("it exists");
+    names::nqn(&exports.wire_name(&listed.row).await.expect("a leader").expect("the feature level"))
 }
