@@ -1,7 +1,11 @@
-//! What sysfs knows about the drive under a directory. The calls block.
+//! What sysfs knows about the drive under a directory, and whether the kernel encrypts it. The calls block.
+
+mod layers;
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+
+use layers::Kernel;
 
 /// A physical drive. Fields whose value is unknown are empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -12,6 +16,34 @@ pub struct Drive {
     pub bay: String,
     pub serial: String,
     pub model: String,
+}
+
+/// Whether the kernel encrypts what is written to a place. The weaker answer sorts first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Encryption {
+    /// At least one way down to a drive passes no dm-crypt.
+    Plain,
+    /// Not every way down can be followed, as on ZFS, NFS, tmpfs, an overlay or a loop device.
+    Unknown,
+    /// Every way down passes dm-crypt.
+    Encrypted,
+}
+
+/// A device or a file to which the kernel swaps memory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SwapArea {
+    pub path: PathBuf,
+    pub encryption: Encryption,
+}
+
+/// Whether the kernel encrypts a file or a directory. One that does not exist yet is judged by its nearest existing ancestor.
+pub fn encryption_of(path: &Path) -> Encryption {
+    layers::nearest_existing(path).map_or(Encryption::Unknown, |path| Kernel { root: Path::new("/") }.judge_path(&path))
+}
+
+/// The swap areas in use, without those that lie only in memory.
+pub fn swap_areas() -> Vec<SwapArea> {
+    Kernel { root: Path::new("/") }.swap_areas()
 }
 
 /// The drive that holds a directory.
