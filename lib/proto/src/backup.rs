@@ -8,6 +8,8 @@
 use prost::Message;
 use prost::bytes::Bytes;
 
+use crate::protection::DiskEncryption;
+
 /// How a backup names itself to the leader.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct BackupName {
@@ -53,6 +55,9 @@ pub struct FollowLog {
     /// flushed index in place of `index`. Since feature level 23.
     #[prost(uint64, optional, tag = "3")]
     pub copied_index: Option<u64>,
+    /// Whether the backup's directory is encrypted. An older leader ignores it.
+    #[prost(enumeration = "DiskEncryption", tag = "4")]
+    pub encryption: i32,
 }
 
 /// The commands in a run of log entries: the answer to [`FollowLog`], and a frame of an entries file.
@@ -143,4 +148,7 @@ pub struct BackupProgress {
     pub is_waited_for: bool,
     #[prost(bool, tag = "4")]
     pub is_complete: bool,
+    /// What it has last told this replica about its directory. It is not stored.
+    #[prost(enumeration = "DiskEncryption", tag = "5")]
+    pub encryption: i32,
 }

@@ -13,6 +13,7 @@ use std::time::Duration;
 use platform::clock::Instant;
 use proto::backup::{BackupName, BackupProgress, BackupRow, BackupSnapshot, BeginBackup, FollowLog, LogBatch};
 use proto::operations::Body;
+use proto::protection::DiskEncryption;
 use proto::remote::tiering::FreedName;
 use proto::{keys, level};
 use types::ids::RemoteId;
@@ -55,6 +56,7 @@ struct Follower {
     /// Shards were deleted without it, to make room, and it has not caught up since.
     is_given_up: bool,
     has_copy: bool,
+    encryption: DiskEncryption,
 }
 
 #[derive(Clone, Copy)]
@@ -84,10 +86,9 @@ impl Backups {
         Ok(self.context.replica.begin_backup(backup)?)
     }
 
-    pub(crate) async fn follow(
-        &self,
-        FollowLog { name, index, copied_index }: FollowLog,
-    ) -> Result<LogBatch, MetaServerError> {
+    pub(crate) async fn follow(&self, request: FollowLog) -> Result<LogBatch, MetaServerError> {
+        let encryption = request.encryption();
+        let FollowLog { name, index, copied_index, .. } = request;
         let replica = &self.context.replica;
         let backup = name.backup;
         self.context.needs_level(level::RECOVERY).await?;
@@ -98,6 +99,7 @@ impl Backups {
             let mut followers = self.followers.borrow_mut();
             let follower = followers.entry(backup).or_default();
             follower.has_copy = copied_index.is_some();
+            follower.encryption = encryption;
             follower.advance(copied_index.unwrap_or(index), goal)
         };
         match self.row(backup)? {
@@ -133,7 +135,7 @@ impl Backups {
             let behind_ms = clock_ms.saturating_sub(reached_clock_ms.max(follower.reached_clock_ms));
             let is_waited_for =
                 !follower.is_given_up && Duration::from_millis(behind_ms) < self.context.times.backup_wait;
-            BackupProgress { name, behind_ms, is_waited_for, is_complete }
+            BackupProgress { name, behind_ms, is_waited_for, is_complete, encryption: follower.encryption.into() }
         };
         Ok(rows.into_iter().map(describe).collect())
     }

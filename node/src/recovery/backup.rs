@@ -16,6 +16,7 @@ use metaserver::backup::frames::FrameWriter;
 use platform::disk::{Disk, DiskError};
 use proto::backup::{BackupLabel, BackupName, BackupPage, BackupSnapshot, BeginBackup, FollowLog};
 use proto::plans::AskSnapshotRows;
+use proto::protection::DiskEncryption;
 use proto::service::{Answer, Request, code};
 
 use crate::NodeError;
@@ -63,6 +64,7 @@ pub struct Backup<'a> {
     last_file: Cell<Option<(u64, u64)>>,
     /// How far its copy in another store reaches, if it has one.
     copied_index: Cell<Option<u64>>,
+    encryption: Cell<DiskEncryption>,
 }
 
 /// Why a step has failed.
@@ -98,6 +100,7 @@ impl<'a> Backup<'a> {
             entries_bytes,
             last_file,
             copied_index,
+            encryption: Cell::new(DiskEncryption::Unknown),
         })
     }
 
@@ -115,6 +118,11 @@ impl<'a> Backup<'a> {
     /// deletions wait for that copy too.
     pub fn note_copied(&self, index: u64) {
         self.copied_index.set(Some(index));
+    }
+
+    /// Records whether the directory is encrypted, which the leader is told from then on.
+    pub fn note_encryption(&self, encryption: DiskEncryption) {
+        self.encryption.set(encryption);
     }
 
     /// Runs until the directory cannot be written or the cluster refuses. The backup that was complete by then stays
@@ -190,6 +198,7 @@ impl<'a> Backup<'a> {
             name: self.name.clone(),
             index: self.index.get(),
             copied_index: self.copied_index.get(),
+            encryption: self.encryption.get().into(),
         });
         let batch = match self.meta.ask_for_backup(ask).await?.answer {
             Answer::LogBatch(batch) if batch.after_index == self.index.get() => batch,

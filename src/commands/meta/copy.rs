@@ -88,7 +88,9 @@ pub async fn keep_up(platform: &Platform, mut copy: MetadataCopy, backup: &Backu
     }
 }
 
-pub async fn fetch(platform: &Platform, FetchArgs { url, dir, id, copy, output }: FetchArgs) -> Result<(), Failure> {
+pub async fn fetch(platform: &Platform, args: FetchArgs) -> Result<(), Failure> {
+    let FetchArgs { url, dir, id, copy, disk_encryption, output } = args;
+    disk_encryption.policy().check(platform, &dir).await?;
     let id = id
         .map(|id| u64::from_str_radix(&id, 16))
         .transpose()

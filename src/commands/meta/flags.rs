@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use cli::flags::{Access, ChangeArgs, Output};
 
+use crate::protection_flags::DiskEncryptionArgs;
+
 /// The fields of [`CopyArgs`].
 const OF_COPY: [&str; 8] = [
     "access_key",
@@ -30,6 +32,8 @@ pub enum MetaCommand {
         copy_to: Option<String>,
         #[command(flatten)]
         copy: CopyArgs,
+        #[command(flatten)]
+        disk_encryption: DiskEncryptionArgs,
         /// Where the server is.
         #[command(flatten)]
         access: Access,
@@ -96,6 +100,8 @@ pub struct FetchArgs {
     pub id: Option<String>,
     #[command(flatten)]
     pub copy: CopyArgs,
+    #[command(flatten)]
+    pub disk_encryption: DiskEncryptionArgs,
     /// How the result is printed
     #[arg(long, short, value_enum, default_value_t = Output::Table)]
     pub output: Output,

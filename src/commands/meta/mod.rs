@@ -5,7 +5,9 @@ pub mod flags;
 mod recover;
 
 use std::cell::RefCell;
+use std::convert::Infallible;
 use std::path::Path;
+use std::time::Duration;
 
 use admin_api::metadata::{ForgetBackup, SetVoters};
 use admin_api::status::{GetStatus, Status};
@@ -14,6 +16,7 @@ use cli::failure::Failure;
 use cli::flags::{Access, ChangeArgs};
 use cli::output::progress::Progress;
 use cli::output::{print_change, printable};
+use node::directories::encryption::DiskPolicy;
 use node::recovery::backup::{Backup, BackupConfig, BackupEvent};
 use platform::Platform;
 use serde_json::json;
@@ -21,10 +24,13 @@ use serde_json::json;
 use self::flags::{CopyArgs, MetaCommand, VoterCount};
 use crate::host::{self, Purpose};
 
+/// A plain device can be added below a file system that is in use, so the backup's directory is judged again and again.
+const JUDGING_PERIOD: Duration = Duration::from_secs(60);
+
 pub async fn run(platform: Platform, command: MetaCommand) -> Result<(), Failure> {
     match command {
-        MetaCommand::Backup { dir, copy_to, copy, access } => {
-            back_up(&platform, &dir, copy_to.map(|url| (url, copy)), &access).await
+        MetaCommand::Backup { dir, copy_to, copy, disk_encryption, access } => {
+            back_up(&platform, &dir, copy_to.map(|url| (url, copy)), &disk_encryption.policy(), &access).await
         }
         MetaCommand::FetchBackup(args) => copy::fetch(&platform, args).await,
         MetaCommand::ForgetBackup { id, change } => forget_backup(&platform, id, &change).await,
@@ -51,8 +57,10 @@ async fn back_up(
     platform: &Platform,
     dir: &Path,
     copy_to: Option<(String, CopyArgs)>,
+    policy: &DiskPolicy,
     access: &Access,
 ) -> Result<(), Failure> {
+    policy.check(platform, dir).await?;
     let admin = Admin::new(platform, access)?;
     let host = host::name(platform).await;
     let copy = match copy_to {
@@ -92,7 +100,15 @@ async fn back_up(
             Ok(())
         }
         never = copying => match never {},
+        never = keep_judging(platform, policy, &backup, dir) => match never {},
         error = backup.run() => Err(error.into()),
+    }
+}
+
+async fn keep_judging(platform: &Platform, policy: &DiskPolicy, backup: &Backup<'_>, dir: &Path) -> Infallible {
+    loop {
+        backup.note_encryption(policy.judge(platform, dir).await);
+        platform.clock().sleep(JUDGING_PERIOD).await;
     }
 }
 
