@@ -363,6 +363,51 @@ groups:
           summary: The machines run different versions.
           runbook: docs/runbooks/mixed-versions.md
 
+      - alert: BixiRootKeyUnavailable
+        expr: max without (instance, level) (bixi_finding{code="root_key_unavailable"}) > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: A machine lacks the root key.
+          runbook: docs/runbooks/root-key-unavailable.md
+
+      - alert: BixiRootKeyCheckFailing
+        expr: max without (instance, level) (bixi_finding{code="root_key_check_failing"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The root key would not survive a restart.
+          runbook: docs/runbooks/root-key-check-failing.md
+
+      - alert: BixiRootKeyExposed
+        expr: max without (instance, level) (bixi_finding{code="root_key_exposed"}) > 0
+        for: 1h
+        labels:
+          severity: info
+        annotations:
+          summary: A stolen disk could reveal the root key.
+          runbook: docs/runbooks/root-key-exposed.md
+
+      - alert: BixiRotationUnfinished
+        expr: max without (instance, level) (bixi_finding{code="rotation_unfinished"}) > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: A rotation of the secrets has not ended.
+          runbook: docs/runbooks/rotation-unfinished.md
+
+      - alert: BixiOldSecretsInUse
+        expr: max without (instance, level) (bixi_finding{code="old_secrets_in_use"}) > 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: Secrets from before the rotation are still in use.
+          runbook: docs/runbooks/old-secrets-in-use.md
+
       - alert: BixiScrapeFailing
         expr: up{job="bixi"} == 0
         for: 2m

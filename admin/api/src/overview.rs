@@ -5,7 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::body::{display_as_serialized, request_without_body};
-use crate::exports::NbdEndpoint;
+use crate::exports::{NbdEndpoint, NfsTls};
 use crate::jobs::JobProgress;
 
 request_without_body! {
@@ -44,6 +44,9 @@ pub struct Overview {
     /// How far behind is the standby? Only with a second site, and for the root user.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub site: Option<Verdict>,
+    /// Are the disks encrypted? Only for the root user, and not from older servers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub encryption: Option<Verdict>,
     /// What needs attention, the worst first.
     pub findings: Vec<Finding>,
     /// Rebuilds and drains under way.
@@ -230,4 +233,7 @@ pub struct Addresses {
     pub nvme: Option<String>,
     /// HOST:PORT of NFS, if served.
     pub nfs: Option<String>,
+    /// What that port demands of its clients, if it has TLS.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub nfs_tls: Option<NfsTls>,
 }

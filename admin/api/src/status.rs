@@ -74,6 +74,9 @@ pub struct Status {
     /// The setting of compression. Only for the root account.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub compression: Option<crate::space::Compression>,
+    /// Whether the directories of all nodes and of the metadata's backups are encrypted. Only for the root account.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub encryption: Option<crate::encryption::EncryptionTotals>,
     /// All disks except removed ones.
     pub disks: Vec<Disk>,
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use admin_api::overview::{GetOverview, Overview, Rate, Verdict};
+use admin_api::overview::{Finding, GetOverview, Overview, Rate, Verdict};
 use cli::clients::admin::Admin;
 use cli::failure::Failure;
 use cli::output::progress::bar;
@@ -19,7 +19,7 @@ pub async fn fetch(admin: &Admin) -> Result<Option<Overview>, Failure> {
 }
 
 /// At most two lines for each answer and a bar for a rebuild or drain, then the findings. Those that exceed `lines_max`
-/// share the last line.
+/// share the last line. The line about encryption is there only if the findings leave room for it.
 pub fn as_text(screen: &Screen, overview: &Overview, lines_max: usize) -> String {
     let work: Vec<Sentence> = overview.work.iter().map(|work| work.sentence.clone()).collect();
     let mut out = answer(screen, "cli.safe", &overview.safe, &work);
@@ -27,13 +27,15 @@ pub fn as_text(screen: &Screen, overview: &Overview, lines_max: usize) -> String
     out += &answer(screen, "cli.fast", &overview.fast, &rates(overview));
     out += &answer(screen, "cli.full", &overview.full, &[]);
     out.extend(overview.site.as_ref().map(|site| answer(screen, "cli.site", site, &[])));
+    if let Some(disks) =
+        overview.encryption.as_ref().filter(|_| out.lines().count() + overview.findings.len() < lines_max)
+    {
+        out += &answer(screen, "cli.at_rest", &Verdict::new(disks.level, disks.sentence.clone()), &[]);
+    }
     let left = lines_max.saturating_sub(out.lines().count()).max(1);
     let findings = &overview.findings;
     let (shown, rest) = findings.split_at(if findings.len() > left { left - 1 } else { findings.len() });
-    for finding in shown {
-        let title = screen.paint(finding.level, &screen.say(&finding.title));
-        out += &format!("{title} {}\n", screen.say_all([&finding.cause, &finding.remedy]));
-    }
+    out.extend(shown.iter().map(|finding| finding_line(screen, finding)));
     if !rest.is_empty() {
         let kinds: BTreeMap<_, _> = rest.iter().map(|finding| (&finding.code, &finding.title)).collect();
         let titles = screen.say_all(kinds.into_values());
@@ -42,7 +44,13 @@ pub fn as_text(screen: &Screen, overview: &Overview, lines_max: usize) -> String
     out
 }
 
-fn answer(screen: &Screen, question: &str, answer: &Verdict, figures: &[Sentence]) -> String {
+pub fn finding_line(screen: &Screen, finding: &Finding) -> String {
+    let title = screen.paint(finding.level, &screen.say(&finding.title));
+    format!("{title} {}\n", screen.say_all([&finding.cause, &finding.remedy]))
+}
+
+/// An answer beside its label, and a second line if it has details or figures.
+pub fn answer(screen: &Screen, question: &str, answer: &Verdict, figures: &[Sentence]) -> String {
     let first = labelled(&screen.say(&sentence!(question)), &screen.paint(answer.level, &screen.say(&answer.sentence)));
     let figures = figures.iter().filter(|figure| !answer.details.contains(figure));
     match screen.say_all(answer.details.iter().chain(figures)).as_str() {
@@ -63,8 +71,6 @@ fn rates(overview: &Overview) -> Vec<Sentence> {
 
 #[cfg(test)]
 mod tests {
-    use admin_api::overview::Finding;
-
     use super::*;
 
     #[test]

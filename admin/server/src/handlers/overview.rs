@@ -42,6 +42,7 @@ impl Handle<GetOverview> for AdminCall {
         if !self.caller.is_root {
             overview.site = None;
             overview.space = None;
+            overview.encryption = None;
             overview.safe.details.retain(|_| !self.parts.is_private);
             overview.full.details.retain(|detail| !capacity::is_for_operators(detail));
             (overview.findings, overview.work, overview.slowest_disk, overview.fast.details) = Default::default();
@@ -56,6 +57,7 @@ impl Handle<GetOverview> for AdminCall {
                 nbd: self.parts.nbd.clone().filter(|_| self.parts.has_plain_names),
                 nvme: self.parts.nvme.clone(),
                 nfs: self.parts.nfs.clone().filter(|_| self.parts.has_plain_names),
+                nfs_tls: self.parts.nfs_tls,
             },
             ..overview
         })

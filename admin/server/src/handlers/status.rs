@@ -18,7 +18,7 @@ use super::AdminCall;
 use super::errors::unavailable;
 use crate::monitor::machines::describe_disk;
 use crate::monitor::survey::Survey;
-use crate::monitor::{space, survival};
+use crate::monitor::{encryption, space, survival};
 
 impl Handle<GetStatus> for AdminCall {
     async fn handle(&self, _: GetStatus) -> ApiResult<Status> {
@@ -92,6 +92,7 @@ impl AdminCall {
             // See `AdminCall::space`.
             space: space::account(survey).filter(|_| self.caller.is_root),
             compression: self.caller.is_root.then(|| super::space::describe_compression(cluster.compression(), view)),
+            encryption: self.caller.is_root.then(|| encryption::facts(survey).disks),
             disks,
         }
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use admin_api::encryption::{Encryption, EncryptionState};
 use admin_api::overview::{Finding, Overview, Rate};
 use admin_api::usage::{AccountUsage, Totals, UsageReport};
 use proto::export::ExportTotals;
@@ -12,9 +13,9 @@ use proto::verdict::{NO_ANSWER_US, Sickness, Verdict};
 
 use super::text::{Labels, Page};
 use crate::monitor::assessor::Assessor;
-use crate::monitor::findings;
 use crate::monitor::survey::{Survey, Voter};
 use crate::monitor::uncertainty::Uncertainty;
+use crate::monitor::{encryption, findings};
 
 /// Without a quorum only the findings are written: old figures would look current. What is not known yet has no sample.
 pub fn write(page: &mut Page, assessor: &Assessor, now_ms: u64) {
@@ -31,6 +32,7 @@ pub fn write(page: &mut Page, assessor: &Assessor, now_ms: u64) {
         write_verdicts(page, survey);
         write_site(page, survey);
         write_remotes(page, survey);
+        write_encryption(page, survey);
     }
 }
 
@@ -214,6 +216,43 @@ fn write_remotes(page: &mut Page, survey: &Survey) {
     );
     let waiting = tiers().map(|(labels, tier)| (labels, tier.to_move.bytes + tier.to_fetch.bytes));
     page.family("bixi_tier_waiting_bytes", "What waits to go to a remote, or to come from it.", waiting);
+}
+
+fn write_encryption(page: &mut Page, survey: &Survey) {
+    let Encryption { disks, nodes, secrets, .. } = encryption::facts(survey);
+    let is_known = Uncertainty::of(survey) != Some(Uncertainty::Heartbeats);
+    let counts = [
+        (EncryptionState::Encrypted, disks.encrypted),
+        (EncryptionState::Declared, disks.declared),
+        (EncryptionState::Plain, disks.plain),
+        (EncryptionState::Unknown, disks.unknown),
+    ];
+    let counts = counts.into_iter().filter(|_| is_known).map(|(state, count)| (Labels::of("state", state), count));
+    page.family("bixi_cluster_directories", "Directories of nodes and metadata backups, by their encryption.", counts);
+    let is_protected = matches!(disks.state, EncryptionState::Encrypted | EncryptionState::Declared);
+    let encrypted = is_known.then(|| (Labels::default(), u8::from(is_protected)));
+    page.family("bixi_cluster_encrypted", "1 if every directory is encrypted or declared encrypted.", encrypted);
+    let keys = nodes.iter().filter_map(|node| {
+        let key = node.root_key.as_ref()?;
+        Some((Labels::of("machine", &node.name).and("holder", &key.holder), u8::from(key.name.is_some())))
+    });
+    page.family("bixi_root_key_available", "1 if a machine has the root key in use.", keys);
+    let secrets = secrets.as_ref();
+    let unlabelled = |value: Option<u64>| value.map(|value| (Labels::default(), value));
+    let rotated_s = secrets.and_then(|secrets| Some(secrets.rotated_ms? / 1000));
+    page.family(
+        "bixi_secrets_rotated_timestamp_seconds",
+        "When the last rotation of the secrets ended.",
+        unlabelled(rotated_s),
+    );
+    let exposed = secrets.and_then(|secrets| secrets.exposed);
+    page.family(
+        "bixi_secrets_exposed",
+        "Secrets from before that rotation that are still in use.",
+        unlabelled(exposed),
+    );
+    let revoked = secrets.map(|secrets| secrets.revoked_keys);
+    page.family("bixi_revoked_keys", "Deleted access keys whose hosts are revoked.", unlabelled(revoked));
 }
 
 fn write_machines(page: &mut Page, survey: &Survey) {

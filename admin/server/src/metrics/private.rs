@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 /// A series with any other label is left out, so a new label is private until it is listed here.
-const PUBLIC_LABELS: [&str; 18] = [
+const PUBLIC_LABELS: [&str; 19] = [
     "certificate",
     "code",
     "disk",
     "domain",
+    "holder",
     "le",
     "level",
     "machine",

@@ -20,7 +20,7 @@ use super::speed::{self, RequestHistory};
 use super::survey::Survey;
 use super::uncertainty::{self, Uncertainty};
 use super::units::MINUTE_MS;
-use super::{safety, second_site};
+use super::{encryption, safety, second_site};
 
 /// The most keys whose last use is remembered.
 const KEYS_MAX: usize = 10_000;
@@ -154,7 +154,7 @@ impl Assessor {
             None if self.survey.is_known() => return judged,
             None => (unknown.clone(), None),
         };
-        Overview { safe, read_only, fast: unknown.clone(), full: unknown, site: None, ..judged }
+        Overview { safe, read_only, fast: unknown.clone(), full: unknown, site: None, encryption: None, ..judged }
     }
 
     /// The machines, by name.
@@ -205,6 +205,7 @@ impl Assessor {
             full,
             space,
             site: survey.health.site.as_ref().filter(|site| !site.peer.is_empty()).map(second_site::answer),
+            encryption: Some(encryption::answers::disks(&encryption::facts(survey))),
             findings: self.findings.clone(),
             work: rebuild.into_iter().chain(progress.drain(now_ms, survey)).collect(),
             safety,

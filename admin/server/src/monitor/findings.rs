@@ -2,6 +2,7 @@
 //! deploy/monitoring and a page in docs/runbooks.
 
 mod damage;
+pub mod secrets;
 mod sick_parts;
 
 use std::collections::BTreeMap;
@@ -22,7 +23,7 @@ use super::survey::{Survey, Voter};
 use super::units::DAY_MS;
 use super::{remotes, safety, second_site};
 
-pub const CODES: [&str; 40] = [
+pub const CODES: [&str; 45] = [
     "no_quorum",
     "data_unreadable",
     "data_damaged",
@@ -63,6 +64,11 @@ pub const CODES: [&str; 40] = [
     "clock_drift",
     "certificate_expiring",
     "mixed_versions",
+    "root_key_unavailable",
+    "root_key_check_failing",
+    "root_key_exposed",
+    "rotation_unfinished",
+    "old_secrets_in_use",
 ];
 
 const LAG_MAX_MS: u64 = 5000;
@@ -127,6 +133,7 @@ impl Evidence<'_> {
         all.extend(self.drifting_clocks());
         all.extend(self.survey.health.servers.iter().filter_map(|server| self.expiring_certificate(server)));
         all.extend(self.mixed_versions());
+        all.extend(secrets::all(&self.survey.health));
         // Duplicates are removed, because each finding is one series in `/metrics`, and a series must not repeat.
         let mut seen = BTreeSet::new();
         all.retain(|found| seen.insert((found.code.clone(), found.machine.clone(), found.disk)));

@@ -15,6 +15,7 @@ pub mod survey;
 pub mod uncertainty;
 
 pub(crate) mod capacity;
+pub mod encryption;
 mod events;
 pub mod findings;
 mod inventory;

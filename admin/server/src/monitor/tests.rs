@@ -1,5 +1,7 @@
 //! The assessor on a simulated clock.
 
+mod encryption;
+
 use std::time::Duration;
 
 use admin_api::overview::{Finding, Level, Overview};
