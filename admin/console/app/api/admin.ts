@@ -20,6 +20,7 @@ export interface ReadRoutes {
   "GET /v1/replication": { buckets: api.BucketReplication[] };
   "GET /v1/classes": { classes: api.StorageClass[]; tiers?: api.Tier[] };
   "GET /v1/status": { redundancy: string };
+  "GET /v1/encryption": api.Encryption;
   "GET /v1/site": api.Site;
   "GET /v1/event-targets": { targets: api.Target[] };
   "GET /v1/sign-in/groups": { groups: api.GroupMapping[] };

@@ -78,7 +78,12 @@ export interface Overview {
     full_at_ms: number | null;
   };
   space?: Space;
-  addresses: { nbd: { address: string; tls: boolean } | null; nvme?: string | null; nfs: string | null };
+  addresses: {
+    nbd: { address: string; tls: boolean } | null;
+    nvme?: string | null;
+    nfs: string | null;
+    nfs_tls?: NfsTls;
+  };
 }
 
 export interface History {
@@ -253,6 +258,7 @@ export interface Export {
   from: string[];
   read_only: boolean;
   expires_ms: number | null;
+  tls?: boolean;
   closing: boolean;
   holder: string | null;
   connections: { client: string; node: string; optimized: boolean | null }[];
@@ -264,7 +270,10 @@ export interface ExportAccess extends Export {
   nbd: { address: string; tls: boolean } | null;
   nvme: NvmeAccess | null;
   nfs: string | null;
+  nfs_tls?: NfsTls | null;
 }
+
+export type NfsTls = "optional" | "required" | "mutual";
 
 export interface NvmeAccess {
   nqn: string;
@@ -382,4 +391,26 @@ export interface GroupMapping {
   account: string;
   role: string;
   is_operator: boolean;
+}
+
+export type EncryptionState = "encrypted" | "declared" | "plain" | "unknown";
+
+export interface DirectoryEncryption {
+  path: string;
+  used_for: string;
+  state: EncryptionState;
+}
+
+export interface NodeEncryption {
+  name: string;
+  directories: DirectoryEncryption[];
+  root_key: { holder: string; name: string | null } | null;
+  ports: { service: string; tls: string }[];
+}
+
+export interface Encryption {
+  answers: Record<"disks" | "root_key" | "ports" | "hosts" | "secrets", Answer>;
+  findings: Finding[];
+  nodes: NodeEncryption[];
+  backups: DirectoryEncryption[];
 }

@@ -2,4 +2,5 @@
 
 export { AccessPage } from "../pages/access/AccessPage";
 export { ActivityPage } from "../pages/activity/ActivityPage";
+export { EncryptionPage } from "../pages/encryption/EncryptionPage";
 export { UsagePage } from "../pages/usage/UsagePage";

@@ -30,6 +30,7 @@ export const PAGES: Page[] = [
     isAllowed: () => may("POST /v1/events") || may("POST /v1/audit"),
   },
   { name: "usage", View: onDemand("UsagePage"), isAllowed: () => may("POST /v1/usage/report") },
+  { name: "encryption", View: onDemand("EncryptionPage"), isAllowed: () => may("GET /v1/encryption") },
 ];
 
 export function currentPage(): Page | undefined {

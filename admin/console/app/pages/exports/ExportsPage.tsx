@@ -90,9 +90,9 @@ function target({ volume, bucket, path }: Export): string {
   return volume ?? (bucket === null || path === null ? "–" : `${bucket}/${path}`);
 }
 
-function access({ closing, read_only }: Export): string {
+function access({ closing, read_only, tls }: Export): string {
   if (closing) return t("exports.closing");
-  return read_only ? t("exports.read_only") : t("exports.read_write");
+  return (read_only ? t("exports.read_only") : t("exports.read_write")) + (tls ? " · TLS" : "");
 }
 
 function hosts({ connections }: Export): string {

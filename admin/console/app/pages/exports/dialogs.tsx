@@ -17,11 +17,13 @@ export function NewExport({ isVolume }: { isVolume: boolean }) {
   const name = useSignal("");
   const networks = useSignal("");
   const access = useSignal<"write" | "read">("write");
+  const transport = useSignal<"optional" | "required">("optional");
   const from = networks.value.split(/[\s,]+/).filter(Boolean);
   const read_only = access.value === "read";
+  const tls = transport.value === "required";
   const [bucket, ...path] = name.value.split("/");
   async function create() {
-    const target = isVolume ? { volume: name.value } : { bucket, path: path.join("/") };
+    const target = isVolume ? { volume: name.value } : { bucket, path: path.join("/"), tls: tls || undefined };
     const made = await admin<ExportAccess>("POST /v1/exports", { ...target, from, read_only });
     return (
       <InfoDialog title={t("exports.connect")}>
@@ -36,7 +38,8 @@ export function NewExport({ isVolume }: { isVolume: boolean }) {
       consequence={t("exports.new.about")}
       command={
         sh`bixi export create ${flag} ${name.value || "NAME"} --from ${from.join(",") || "ADDRESS"}` +
-        (read_only ? " --read-only" : "")
+        (read_only ? " --read-only" : "") +
+        (tls ? " --tls" : "")
       }
       confirm={t("create")}
       run={create}
@@ -51,6 +54,16 @@ export function NewExport({ isVolume }: { isVolume: boolean }) {
           ["read", t("exports.read_only")],
         ]}
       />
+      {!isVolume && (
+        <Choice
+          label={t("exports.tls")}
+          model={transport}
+          options={[
+            ["optional", t("exports.tls.optional")],
+            ["required", t("exports.tls.required")],
+          ]}
+        />
+      )}
     </ChangeDialog>
   );
 }
@@ -76,7 +89,8 @@ export function DeleteExport({ id }: Export) {
   );
 }
 
-function ClientLines({ name, nbd, nvme, nfs, bucket }: ExportAccess) {
+function ClientLines({ name, nbd, nvme, nfs, bucket, tls, nfs_tls }: ExportAccess) {
+  const demanded = tls && nfs_tls !== "mutual" ? "required" : nfs_tls;
   return (
     <>
       <p>
@@ -84,7 +98,7 @@ function ClientLines({ name, nbd, nvme, nfs, bucket }: ExportAccess) {
       </p>
       {nvme && <NvmeLines {...nvme} />}
       {nbd && <NbdLines name={name} {...nbd} />}
-      {nfs && <NfsLine address={nfs} name={name} place={`mnt/${bucket ?? "files"}`} />}
+      {nfs && <NfsLine address={nfs} name={name} place={`mnt/${bucket ?? "files"}`} tls={demanded} />}
     </>
   );
 }

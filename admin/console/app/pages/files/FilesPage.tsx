@@ -95,12 +95,13 @@ function SharedFolder({ tree }: { tree: Tree }) {
 function MountLines({ bucket, account }: Tree) {
   const place = `mnt/${bucket}`;
   const address = overview.value?.addresses.nfs;
+  const tls = overview.value?.addresses.nfs_tls;
   // A key that may not connect directly mounts by NFS, which needs root.
   const mount = may("POST /v1/trees/credentials") ? "bixi mount" : "sudo -E bixi mount";
   return (
     <>
       <Command label={t("files.mount")} line={sh`mkdir -p ${place} && ` + mount + sh` ${bucket} ${place} --daemon`} />
-      {account === "root" && address && <NfsLine address={address} name={bucket} place={place} />}
+      {account === "root" && address && <NfsLine address={address} name={bucket} place={place} tls={tls} />}
     </>
   );
 }

@@ -1,14 +1,11 @@
-import type { ComponentChildren } from "preact";
-import type { Answer, Overview, Service } from "../../api/types";
-import { Placeholder } from "../../components/Failure";
+import type { Overview, Service } from "../../api/types";
 import { Heading, Section } from "../../components/Heading";
 import { Table } from "../../components/Table";
-import { Mark, Prose, Verdict } from "../../components/Text";
 import { overview } from "../../state/connection";
 import { useAdmin } from "../../state/query";
 import { href } from "../../state/route";
 import { count, latency } from "../../text/format";
-import { say, t } from "../../text/sentences";
+import { t } from "../../text/sentences";
 import { EventList } from "../activity/EventList";
 import { AddDisksButton } from "../machines/AddHardware";
 import { Rack } from "../machines/Rack";
@@ -16,6 +13,7 @@ import { useMachines } from "../machines/useMachines";
 import { Findings, FindingsSummary } from "./Findings";
 import { FirstSteps } from "./FirstSteps";
 import { LatencyChart } from "./LatencyChart";
+import { Question } from "./Question";
 import { RoomChart } from "./RoomChart";
 import { SpaceTable } from "./SpaceTable";
 
@@ -57,34 +55,6 @@ export function OverviewPage() {
         </Section>
       )}
     </>
-  );
-}
-
-interface QuestionProps {
-  text: string;
-  answer?: Answer;
-  figure?: ComponentChildren;
-  children?: ComponentChildren;
-}
-
-function Question({ text, answer, figure, children }: QuestionProps) {
-  return (
-    <section class="answer" aria-label={text}>
-      <div class="words">
-        <h2 class="question">
-          <Mark level={answer?.level ?? "unknown"} />
-          {text}
-        </h2>
-        {answer ? <Verdict level={answer.level} text={say(answer.sentence)} /> : <Placeholder />}
-        {answer?.details.map((detail) => (
-          <p>
-            <Prose of={detail} />
-          </p>
-        ))}
-        {children}
-      </div>
-      {figure}
-    </section>
   );
 }
 
