@@ -66,6 +66,8 @@ spec:
               valueFrom:
                 fieldRef: {fieldPath: metadata.namespace}
             - {name: BIXI_NFS_PUBLIC_ADDR, value: "bixi-nfs.$(NAMESPACE).svc:2049"}
+            # The root file system is read-only, and nothing says that it is encrypted.
+            - {name: XDG_STATE_HOME, value: /data/.state}
             - {name: BIXI_REDUNDANCY, value: "copies:3"}
             - {name: BIXI_ADMIN_PRIVATE, value: "true"}
           envFrom:

@@ -113,3 +113,27 @@ def test_the_job_makes_keys_that_work_over_tls_and_changes_none_when_it_runs_aga
             (tmp_path / role).write_text(keys[role]["credentials"])
             create = [program(), "volume", "create", role, "--size", "1M", "--credentials", tmp_path / role]
             assert subprocess.call(create, env=environment) == expected
+
+
+def test_an_upgrade_turns_on_encryption_and_keeps_names_claims_and_keys(api, tmp_path):
+    subprocess.run(f"git archive b36beed3 deploy/helm/bixi | tar x -C {tmp_path}", shell=True, cwd=CHECKOUT, check=True)
+    old = deploy(api, "vault", "--set", "cluster.tlsSecret=certificate", chart=tmp_path / "deploy/helm/bixi")
+    service = "keyService.url=https://vault.test/v1/transit/keys/bixi keyService.tokenSecret=token keyService.authoritySecret=vault"
+    others = "requireEncryptedDisks=true declareEncryptedDisks=true keyCheckSeconds=600 nfsTls=required nfsClientAuthoritySecret=clients"
+    new = deploy(api, "vault", "--reuse-values", *(f"--set=cluster.{value}" for value in f"{service} {others}".split()))
+    assert {key for key in old if key[0] != "Job"} == {key for key in new if key[0] != "Job"}
+    before, after = (objects["StatefulSet", "vault-bixi"]["spec"] for objects in (old, new))
+    pod = after["template"]["spec"]
+    (server,) = pod["containers"]
+    assert before["volumeClaimTemplates"] == after["volumeClaimTemplates"]
+    assert before["template"]["spec"]["containers"][0]["envFrom"] == server["envFrom"]
+    secrets = {one["name"]: one["secret"]["secretName"] for one in pod["volumes"]}
+    mounted = {one["mountPath"]: secrets.get(one["name"]) for one in server["volumeMounts"]}
+    flags = dict(word.partition("=")[::2] for word in server["args"] if word.startswith("--"))
+    for flag, secret in ("--key-token-file", "token"), ("--key-service-ca", "vault"), ("--nfs-client-ca", "clients"):
+        assert mounted[flags[flag].rpartition("/")[0]] == secret
+    assert {"--require-encrypted-disks", "--declare-encrypted=/data", "--key-check-seconds=600", "--nfs-tls=required"} <= set(server["args"])
+    # The program knows each flag, or it would not get as far as the last.
+    subprocess.run([program(), *(word.replace("$(POD)", "pod") for word in server["args"]), "--help"], capture_output=True, check=True)
+    for value, why in ("keyCommand=/wrap", "not both"), ("keyService.tokenSecret=", "both url and"), ("nfsTls=true", "optional or"):
+        assert why in helm(api, "upgrade", "vault", CHART, "--reuse-values", f"--set=cluster.{value}").stderr

@@ -26,7 +26,7 @@ class Container(Server):
         self.command_line = [self.mapped(word) for word in command]
         self.environment = dict(self.mapped(pair).split("=") for pair in IMAGE["ENV"].split()) | environment
         self.environment["PATH"] = f"{pathlib.Path(program()).parent}:{os.defpath}"
-        self.environment["XDG_STATE_HOME"] = str(folder / "state")
+        self.environment["XDG_STATE_HOME"] = self.mapped(environment["XDG_STATE_HOME"])
 
     def mapped(self, text: str) -> str:
         return text.replace("/data", str(self.dirs[0])).replace("0.0.0.0:9000", self.s3).replace("0.0.0.0:9001", self.admin)
@@ -41,7 +41,10 @@ class Container(Server):
 def test_the_compose_service_starts_with_keys_and_buckets_from_the_environment(tmp_path):
     service = yaml.safe_load((DEPLOY / "compose.yaml").read_text())["services"]["bixi"]
     given = KEYS | {"BIXI_BUCKETS": "uploads"}
-    environment = {name: given[re.match(r"\$\{(\w+)", value)[1]] for name, value in service["environment"].items()}
+    given |= {"BIXI_REQUIRE_ENCRYPTED_DISKS": "true", "BIXI_DECLARE_ENCRYPTED": str(tmp_path / "disk0")}
+    # Compose passes on a variable without a value if it is set.
+    written = {name: value or f"${{{name}}}" for name, value in service["environment"].items() if value or name in given}
+    environment = {name: re.sub(r"\$\{(\w+).*", lambda found: given[found[1]], value) for name, value in written.items()}
     container = Container(tmp_path, json.loads(IMAGE["ENTRYPOINT"]) + json.loads(IMAGE["CMD"]), environment)
     health_check = json.loads(IMAGE["HEALTHCHECK"].split("CMD")[1])
     container.start()

@@ -33,6 +33,26 @@ cluster:
   websiteDomain: ""
   # Whether trees are served to Hadoop and Spark by WebHDFS, on port 9870.
   webhdfs: false
+  # Pods refuse a volume that is neither encrypted by its machine's kernel nor declared.
+  requireEncryptedDisks: false
+  # The storage class encrypts in a way that Bixi cannot check, as the disks of clouds do.
+  declareEncryptedDisks: false
+  # The transit engine of Vault or OpenBao wraps the root encryption key. Once it has, the pods cannot read that key without it.
+  keyService:
+    # Like https://vault.vault.svc:8200/v1/transit/keys/bixi.
+    url: ""
+    # A Secret with `token`. A changed token is taken up without a restart.
+    tokenSecret: ""
+    # A Secret with ca.crt, if the service has an authority of your own.
+    authoritySecret: ""
+  # Instead of keyService: the path of a command in your image that wraps the key.
+  keyCommand: ""
+  # How often each pod checks that it could still unwrap the key. By default every hour.
+  keyCheckSeconds: ""
+  # NFS over TLS: optional or required. The certificate of tlsSecret must then name NAME-nfs.NAMESPACE.svc too.
+  nfsTls: ""
+  # A Secret with ca.crt. Only NFS clients with a certificate from that authority are accepted.
+  nfsClientAuthoritySecret: ""
   # Further variables of `bixi server`.
   env: {}
   resources:
@@ -77,6 +97,7 @@ csi:
   filesClass:
     # By default NAME-files.
     name: ""
+    # With `tls: "true"`, new claims are mounted only by TLS. That needs cluster.nfsTls, and Linux 6.5 and tlshd on the machines.
     parameters: {}
   # A class for snapshots. It needs the snapshot controller of Kubernetes with its resource definitions.
   snapshots: false

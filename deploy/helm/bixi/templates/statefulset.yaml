@@ -1,6 +1,13 @@
 {{- if .Values.cluster.enabled }}
 {{- $name := include "bixi.name" . }}
 {{- if lt (int .Values.cluster.replicas) 3 }}{{ fail "cluster.replicas must be 3 or more" }}{{ end }}
+{{- $keyService := .Values.cluster.keyService | default dict }}
+{{- $nfsTls := .Values.cluster.nfsTls | default "" | toString }}
+{{- if and $keyService.url .Values.cluster.keyCommand }}{{ fail "give cluster.keyService or cluster.keyCommand, not both" }}{{ end }}
+{{- if ne (empty $keyService.url) (empty $keyService.tokenSecret) }}{{ fail "cluster.keyService needs both url and tokenSecret" }}{{ end }}
+{{- if not (has $nfsTls (list "" "optional" "required")) }}{{ fail "cluster.nfsTls must be optional or required" }}{{ end }}
+{{- if and $nfsTls (not .Values.cluster.tlsSecret) }}{{ fail "cluster.nfsTls needs cluster.tlsSecret" }}{{ end }}
+{{- if and .Values.cluster.nfsClientAuthoritySecret (not $nfsTls) }}{{ fail "cluster.nfsClientAuthoritySecret needs cluster.nfsTls" }}{{ end }}
 # Nodes with one disk each. docs/start/containers.md says how to make the image and the secret `{{ include "bixi.rootSecret" . }}`.
 apiVersion: apps/v1
 kind: StatefulSet
@@ -72,6 +79,31 @@ spec:
             - --website-addr=0.0.0.0:9080
             - {{ print "--website-domain=" . | quote }}
             {{- end }}
+            {{- if .Values.cluster.requireEncryptedDisks }}
+            - --require-encrypted-disks
+            {{- end }}
+            {{- if .Values.cluster.declareEncryptedDisks }}
+            - --declare-encrypted=/data
+            {{- end }}
+            {{- with $keyService.url }}
+            - {{ print "--key-service=" . | quote }}
+            - --key-token-file=/key-token/token
+            {{- if $keyService.authoritySecret }}
+            - --key-service-ca=/key-authority/ca.crt
+            {{- end }}
+            {{- end }}
+            {{- with .Values.cluster.keyCommand }}
+            - {{ print "--key-command=" . | quote }}
+            {{- end }}
+            {{- with .Values.cluster.keyCheckSeconds }}
+            - --key-check-seconds={{ int . }}
+            {{- end }}
+            {{- with $nfsTls }}
+            - --nfs-tls={{ . }}
+            {{- end }}
+            {{- if .Values.cluster.nfsClientAuthoritySecret }}
+            - --nfs-client-ca=/nfs-authority/ca.crt
+            {{- end }}
             # Time for the Service to stop sending new connections.
             - --stop-delay=5
           env:
@@ -83,6 +115,10 @@ spec:
                 fieldRef: {fieldPath: metadata.namespace}
             {{- if not (.Values.cluster.env).BIXI_NFS_PUBLIC_ADDR }}
             - {name: BIXI_NFS_PUBLIC_ADDR, value: "{{ $name }}-nfs.$(NAMESPACE).svc:2049"}
+            {{- end }}
+            {{- if not (.Values.cluster.env).XDG_STATE_HOME }}
+            # The root file system is read-only, and nothing says that it is encrypted.
+            - {name: XDG_STATE_HOME, value: /data/.state}
             {{- end }}
             {{- with .Values.cluster.redundancy }}
             - {name: BIXI_REDUNDANCY, value: {{ quote . }}}
@@ -133,6 +169,8 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /data}
       {{- $secrets := dict "tls" .Values.cluster.tlsSecret "config" .Values.cluster.configSecret }}
+      {{- $secrets = merge $secrets (dict "key-token" $keyService.tokenSecret "key-authority" $keyService.authoritySecret) }}
+      {{- $secrets = set $secrets "nfs-authority" .Values.cluster.nfsClientAuthoritySecret }}
       {{- if values $secrets | compact }}
             {{- range $volume, $secret := $secrets }}
             {{- if $secret }}
