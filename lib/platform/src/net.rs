@@ -8,8 +8,9 @@
 
 mod congestion;
 pub mod detached;
-mod read_buffer;
+pub(crate) mod read_buffer;
 pub(crate) mod simulated;
+pub mod tls_records;
 
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;

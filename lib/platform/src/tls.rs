@@ -10,14 +10,17 @@ use rustls::client::VerifierBuilderError;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::CryptoProvider;
 use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::ClientCertVerifier;
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
+use crate::net::read_buffer::ReadBuffer;
 use crate::net::{Stream, StreamKind};
 
 mod mutual;
+pub mod rpc;
 mod server_certificate;
 mod trust;
 pub mod validity;
@@ -82,13 +85,7 @@ impl ServerTls {
 
     /// Lets only clients in whose certificate descends from one of `roots_pem`.
     pub fn with_client_roots(cert_pem: &[u8], key_pem: &[u8], roots_pem: &[u8]) -> Result<ServerTls, TlsError> {
-        let mut roots = RootCertStore::empty();
-        for certificate in certificates(roots_pem)? {
-            roots.add(certificate).map_err(TlsError::Config)?;
-        }
-        let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider())
-            .build()
-            .map_err(|failure| TlsError::Pem(failure.to_string()))?;
+        let verifier = client_verifier(roots_pem)?;
         let shown = Arc::new(Exchangeable::new(certified_key(cert_pem, key_pem)?));
         let config = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
@@ -116,6 +113,15 @@ impl ServerTls {
         let shown = self.shown.now();
         let digest = ring::digest::digest(&ring::digest::SHA256, shown.cert.first()?);
         digest.as_ref().try_into().ok()
+    }
+
+    async fn accept(&self, below: ReadBuffer) -> Result<Stream, TlsError> {
+        let peer = below.stream.peer.clone();
+        let local = below.stream.local.clone();
+        match TlsAcceptor::from(self.config.clone()).accept(below).await {
+            Ok(stream) => Ok(Stream { kind: StreamKind::Tls(Box::new(TlsStream::Server(stream))), peer, local }),
+            Err(source) => Err(TlsError::Handshake { peer, source }),
+        }
     }
 }
 
@@ -166,12 +172,7 @@ impl ClientTls {
 impl Stream {
     /// Shakes hands as the server and gives the stream inside TLS.
     pub async fn accept_tls(self, tls: &ServerTls) -> Result<Stream, TlsError> {
-        let peer = self.peer.clone();
-        let local = self.local.clone();
-        match TlsAcceptor::from(tls.config.clone()).accept(self.buffered()).await {
-            Ok(stream) => Ok(Stream { kind: StreamKind::Tls(Box::new(TlsStream::Server(stream))), peer, local }),
-            Err(source) => Err(TlsError::Handshake { peer, source }),
-        }
+        tls.accept(self.buffered()).await
     }
 
     /// `1.2` or `1.3`; none for a stream without TLS.
@@ -196,6 +197,16 @@ impl Stream {
 #[expect(deprecated, reason = "post-quantum key exchange needs aws-lc, a second library of cryptography beside ring")]
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
+}
+
+fn client_verifier(roots_pem: &[u8]) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
+    let mut roots = RootCertStore::empty();
+    for certificate in certificates(roots_pem)? {
+        roots.add(certificate).map_err(TlsError::Config)?;
+    }
+    WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider())
+        .build()
+        .map_err(|failure| TlsError::Pem(failure.to_string()))
 }
 
 fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {

@@ -9,6 +9,7 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::Stream;
+use super::tls_records::{RecordCount, RecordCounter};
 use crate::buffer::Buffer;
 
 pub(crate) struct ReadBuffer {
@@ -16,11 +17,33 @@ pub(crate) struct ReadBuffer {
     read_len: usize,
     /// What the last read has brought, and how much of it has been taken.
     unread: Option<(Buffer, usize)>,
+    counters: Option<Counters>,
+}
+
+struct Counters {
+    received: RecordCounter,
+    sent: RecordCounter,
 }
 
 impl ReadBuffer {
     pub fn new(stream: Stream, read_len: usize) -> ReadBuffer {
-        ReadBuffer { stream, read_len, unread: None }
+        ReadBuffer { stream, read_len, unread: None, counters: None }
+    }
+
+    /// Counts the records of TLS that pass from now on.
+    pub fn counting(self, count: &RecordCount) -> ReadBuffer {
+        let counters = Counters { received: RecordCounter::new(count), sent: RecordCounter::new(count) };
+        ReadBuffer { counters: Some(counters), ..self }
+    }
+
+    /// The first `len` bytes of `parts` have been written.
+    fn note_sent(&mut self, parts: &[IoSlice<'_>], mut len: usize) {
+        let Some(Counters { sent, .. }) = &mut self.counters else { return };
+        for part in parts {
+            let written = &part[..len.min(part.len())];
+            sent.note(written);
+            len -= written.len();
+        }
     }
 }
 
@@ -34,6 +57,9 @@ impl AsyncRead for ReadBuffer {
                 ready!(Pin::new(&mut self.stream).poll_read(cx, &mut room))?;
                 let len = room.filled().len();
                 buffer.truncate(len);
+                if let Some(Counters { received, .. }) = &mut self.counters {
+                    received.note(&buffer);
+                }
                 (buffer, 0)
             }
         };
@@ -46,7 +72,9 @@ impl AsyncRead for ReadBuffer {
 
 impl AsyncWrite for ReadBuffer {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, bytes)
+        let len = ready!(Pin::new(&mut self.stream).poll_write(cx, bytes))?;
+        self.note_sent(&[IoSlice::new(bytes)], len);
+        Poll::Ready(Ok(len))
     }
 
     fn poll_write_vectored(
@@ -54,7 +82,9 @@ impl AsyncWrite for ReadBuffer {
         cx: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(cx, parts)
+        let len = ready!(Pin::new(&mut self.stream).poll_write_vectored(cx, parts))?;
+        self.note_sent(parts, len);
+        Poll::Ready(Ok(len))
     }
 
     fn is_write_vectored(&self) -> bool {
