@@ -13,6 +13,7 @@ mod notify;
 mod provision;
 pub mod settings;
 pub mod state;
+pub mod surface;
 
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt as _;
@@ -58,7 +59,9 @@ use self::settings::{Listeners, Settings};
 
 /// Runs until SIGINT or SIGTERM.
 pub fn run(args: ServerArgs) -> Result<(), Failure> {
+    settings::check_disks(&args)?;
     let settings = Settings::load(args)?;
+    settings.args.nfs.check(settings.args.tls_cert.as_ref())?;
     cli::output::log::start_log(settings.args.log_format.unwrap_or(LogFormat::Text))?;
     for why in &settings.warnings {
         tracing::warn!(why, "a setting is not valid");
@@ -193,7 +196,7 @@ async fn start_gateways(
     let admin_stack = stacks[admin_index].clone();
     let site = start_site(platform, &settings.args, &mut listeners, node, &admin_stack).await?;
 
-    let Settings { s3: mut config, trash_keep, args, provision, notify, .. } = settings;
+    let Settings { s3: mut config, trash_keep, args, provision, notify, surface, .. } = settings;
     let s3 = listeners.s3.local_addr();
     let admin = listeners.admin.local_addr();
     let certificate = listeners.certificate;
@@ -228,11 +231,14 @@ async fn start_gateways(
         gateways::spawn_nvme(listener, public, &registries, limits, &stop)
     });
     let nfs = args.nfs.nfs_public_addr.clone().or_else(|| listeners.nfs.as_ref().map(|listener| listener.local_addr()));
-    let nfs_commands = nfs.as_deref().filter(|_| !args.exports_only).map(nfs::mount_commands).unwrap_or_default();
+    let nfs_tls = args.nfs.tls();
+    let plain_address = nfs.as_deref().filter(|_| !args.exports_only);
+    let nfs_commands = plain_address.map(|address| nfs::mount_commands(address, nfs_tls)).unwrap_or_default();
     if let Some(listener) = listeners.nfs {
         let access_keys = gateway.config.audit.roles.iter().flat_map(|roles| roles.system_keys()).cloned().collect();
         let plain_names = if args.exports_only { PlainNames::Off } else { PlainNames::OfOperator { access_keys } };
-        let config = args.nfs.config(limits.nfs, plain_names, &node.naming.node, &registries.trail);
+        let tls = certificate.nfs.clone();
+        let config = args.nfs.config(limits.nfs, plain_names, &node.naming.node, &registries.trail, tls);
         nfs::spawn(listener, &first, &others, &node.cluster.1, config, &stop).await?;
     }
     let admin_tls = certificate.admin.clone();
@@ -245,6 +251,7 @@ async fn start_gateways(
         stores: storage.service.clone(),
         node_service: storage.node_service.clone(),
         root_keys: Some(storage.root_keys.clone()),
+        surface,
         credentials,
         mounts: storage.mount_issuer(),
         cold: cold.clone(),
@@ -279,6 +286,7 @@ async fn start_gateways(
                 nbd,
                 nvme,
                 nfs,
+                nfs_tls,
                 has_plain_names: !exports_only,
                 monitor: Rc::clone(&monitor),
                 site,

@@ -5,6 +5,7 @@ import enum
 import io
 import itertools
 import socket
+import ssl
 import struct
 
 from harness import Server, free_port
@@ -41,6 +42,8 @@ STATUSES = {
 UNSTABLE, FILE_SYNC = 0, 2
 UNCHECKED, GUARDED, EXCLUSIVE = 0, 1, 2
 LAST_FRAGMENT = 1 << 31
+# The reply that accepts a probe for TLS (RFC 9289), as `Client.receive` returns it.
+STARTTLS = struct.pack(">3I8sI", 0, 0, 8, b"STARTTLS", 0)
 # The fields of each procedure's results after success and after failure; the letters are those of `Reader.take`.
 RESULTS = {
     Op.GETATTR: ("a", ""),
@@ -135,15 +138,31 @@ class Reader(io.BytesIO):
         return values
 
 
+def tls_probe() -> bytes:
+    return xdr(next(xids), 0, 2, NFS, 4, 0, 7, b"", 0, b"")
+
+
 class Client:
-    """One connection of one user."""
+    """One connection of one user. With `tls` it begins by changing to TLS."""
 
     def __init__(
-        self, server: NfsServer, uid: int = 1000, groups: tuple = (), source: str = "127.0.0.1", host="127.0.0.1", port=0
+        self,
+        server: NfsServer,
+        uid: int = 1000,
+        groups: tuple = (),
+        source: str = "127.0.0.1",
+        host="127.0.0.1",
+        port=0,
+        tls: ssl.SSLContext | None = None,
     ):
         self.socket = socket.create_connection((host, server.nfs_port), 60, (source, port))
         self.stream = self.socket.makefile("rb")
         self.credentials = (1, xdr(0, "test", uid, uid, len(groups), groups))
+        if tls:
+            assert self.exchange(tls_probe()) == STARTTLS
+            self.socket = tls.wrap_socket(self.socket, server_hostname=host)
+            self.stream.close()
+            self.stream = self.socket.makefile("rb")
 
     def record(self, procedure: int, *arguments, program: int = NFS, version: int = 3) -> bytes:
         return xdr(next(xids), 0, 2, program, version, procedure, self.credentials, 0, b"", arguments)

@@ -63,9 +63,11 @@ class NfsMachine(Machine):
 
 
 class MovingAddress:
-    """A port that leads to one node at a time. When it moves, its clients are reset and the former node is told nothing."""
+    """A port that leads to one node at a time. When it moves, its clients are reset and the former node is told nothing.
+    While `captured` is a list, it gets the bytes of each direction of each new connection."""
 
     def __init__(self):
+        self.captured = None
         self.listener = socket.create_server(("127.0.0.1", free_port()))
         self.nfs_port, self.node, self.clients, self.servers = self.listener.getsockname()[1], None, [], []
         threading.Thread(target=self.accept, daemon=True).start()
@@ -97,9 +99,14 @@ class MovingAddress:
                         threading.Thread(target=self.copy, args=(*ends, client), daemon=True).start()
 
     def copy(self, source, target, client) -> None:
+        seen = None if self.captured is None else bytearray()
+        if seen is not None:
+            self.captured.append(seen)
         with contextlib.suppress(OSError):
             target.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             while data := source.recv(1 << 20):
+                if seen is not None:
+                    seen += data
                 target.sendall(data)
         if client in self.clients:
             self.close([source, target])

@@ -7,6 +7,7 @@ use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use cli::clients::admin::Admin;
 use cli::failure::Failure;
 use cli::flags::{Access, ChangeArgs, Output, ReadArgs};
+use cli::nfs_host::{self, Transport};
 use cli::nvme_host::paths::as_reached;
 use cli::output::{end_dry_run, print_bytes, print_json, print_result, printable, table};
 use platform::Platform;
@@ -65,6 +66,9 @@ pub struct CreateArgs {
     /// Take NFS calls from source ports above 1023, which every user of a client can open
     #[arg(long, conflicts_with = "volume")]
     any_port: bool,
+    /// Admit only NFS clients that use TLS (xprtsec=tls); nodes need --nfs-tls
+    #[arg(long, conflicts_with = "volume")]
+    tls: bool,
     /// Admit only NVMe/TCP hosts, which must also prove a generated secret by DH-HMAC-CHAP
     #[arg(long, conflicts_with = "tree")]
     chap: bool,
@@ -118,6 +122,7 @@ async fn create(admin: &Admin, args: &CreateArgs) -> Result<(), Failure> {
             SquashArg::None => Squash::None,
         }),
         any_port: args.any_port,
+        tls: args.tls,
         expires_seconds: args.expires,
         chap: args.chap,
         dry_run: change.dry_run,
@@ -146,6 +151,7 @@ fn fields(export: &Export) -> [String; 6] {
         Export { read_only: true, .. } => "read-only",
         _ => "read-write",
     };
+    let access = if export.tls { format!("{access},tls") } else { access.to_owned() };
     let mut hosts = Vec::from_iter(export.connections.iter().map(|one| {
         let state =
             one.optimized.map_or("", |is_optimized| if is_optimized { " (optimized)" } else { " (inaccessible)" });
@@ -155,7 +161,7 @@ fn fields(export: &Export) -> [String; 6] {
     hosts.dedup();
     let expires = export.expires_ms.map_or_else(|| "never".to_owned(), iso8601);
     let connected = if hosts.is_empty() { "-".to_owned() } else { hosts.join(", ") };
-    [export.id.clone(), target(export), access.to_owned(), export.from.join(","), expires, connected]
+    [export.id.clone(), target(export), access, export.from.join(","), expires, connected]
 }
 
 fn target(export: &Export) -> String {
@@ -176,26 +182,36 @@ fn describe(export: &Export) -> String {
     Vec::from_iter(lines.iter().map(|(label, text)| format!("{label:<10} {text}"))).join("\n")
 }
 
-fn with_client_lines(ExportAccess { export, name, nbd, nvme, nfs, .. }: &ExportAccess, access: &Access) -> String {
+fn with_client_lines(found: &ExportAccess, access: &Access) -> String {
+    let ExportAccess { export, name, nbd, nvme, nfs, .. } = found;
     let mut lines = Vec::from_iter(nvme.iter().flat_map(|nvme| nvme_lines(nvme, access)));
     lines.extend(nbd.as_ref().map(|nbd| nbd_lines(&nbd.address, nbd.tls, name, export.read_only, access)));
-    if let Some(nfs) = nfs {
-        let (host, port) = reachable(nfs, access);
-        lines.push(format!(
-            "  sudo mount -t nfs {}{host}:/{name} PLACE",
-            cli::nfs_host::options_flag(port, export.read_only)
-        ));
-        lines.push("\nWith NFS version 3, which has no locks between machines:\n".to_owned());
-        let mode = if export.read_only { ",ro" } else { "" };
-        lines.push(format!(
-            "  sudo mount -t nfs -o vers=3,tcp,port={port},mountport={port},nolock,noacl{mode} {host}:/{name} PLACE"
-        ));
-    }
+    lines.extend(nfs.as_ref().map(|address| nfs_lines(address, found, access)));
     if lines.is_empty() {
         let flag = if export.volume.is_some() { "--nvme-addr or --nbd-addr" } else { "--nfs-addr" };
         lines.push(format!("This server has no {flag}. Clients need a node that has."));
     }
     format!("{}\n{:<10} {name}\n\nThe name is a secret.\n\n{}", describe(export), "name", lines.join("\n"))
+}
+
+/// With TLS there is no command for version 3, whose MOUNT call Linux sends in plain text.
+fn nfs_lines(address: &str, found: &ExportAccess, access: &Access) -> String {
+    let ExportAccess { export, name, nfs_tls, .. } = found;
+    let (host, port) = reachable(address, access);
+    let transport = Transport::of_export(found);
+    let command = |options: &str| format!("  sudo mount -t nfs {options}{host}:/{name} PLACE");
+    let first = command(&nfs_host::options_flag(port, transport, export.read_only));
+    match (transport, nfs_tls) {
+        (Transport::Plain, _) => {
+            let mode = if export.read_only { ",ro" } else { "" };
+            let second = command(&format!("-o vers=3,tcp,port={port},mountport={port},nolock,noacl{mode} "));
+            format!("{first}\n\nWith NFS version 3, which has no locks between machines:\n\n{second}")
+        }
+        (_, None) => format!("{first}\n\nThis server has no --nfs-tls. Clients need a node that has."),
+        _ => format!(
+            "{first}\n\nClients need Linux 6.5 or later, and a running tlshd that trusts the server's certificate."
+        ),
+    }
 }
 
 /// Returns the commands that connect by NVMe/TCP. A host runs all of them, and gets one device with a path to each

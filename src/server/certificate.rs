@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use admin_server::listener::tls::AdminTls;
 use node::NodeError;
+use platform::tls::rpc::RpcTls;
 use platform::tls::{ServerTls, TlsError};
 use platform::worker::{Next, Problem, StepResult, Worker};
 use platform::{Platform, text_file};
@@ -25,6 +26,8 @@ pub struct Certificate {
     pub s3: Option<ServerTls>,
     /// The TLS configuration for NBD, if the flags ask for it.
     pub nbd: Option<ServerTls>,
+    /// The TLS configuration for NFS, if the flags ask for it. It shares the certificate of S3, also after a renewal.
+    pub nfs: Option<RpcTls>,
     /// The TLS configuration for the admin port, if the flags ask for it. It shares the certificate of S3, also after a
     /// renewal.
     pub admin: Option<AdminTls>,
@@ -55,11 +58,14 @@ impl Certificate {
             }
             None => args.nbd_tls.then(|| s3.clone()),
         };
+        let nfs_roots = args.nfs.nfs_client_ca.as_deref().map(named_file).transpose()?;
+        let nfs = args.nfs.nfs_tls.map(|_| RpcTls::new(&s3, nfs_roots.as_deref())).transpose();
+        let nfs = nfs.map_err(|error| failed("--nfs-client-ca", &error))?;
         let files = CertificateFiles { cert: cert.clone(), key: key.clone(), last_read: (cert_pem, key_pem) };
         let admin = args
             .admin_tls
             .map(|mode| AdminTls { certificate: s3.clone(), is_required: mode == AdminTlsMode::Required });
-        Ok(Certificate { files: Some(files), s3: Some(s3), nbd, admin })
+        Ok(Certificate { files: Some(files), s3: Some(s3), nbd, nfs, admin })
     }
 
     /// Starts the worker that reloads the files when they change.

@@ -1,11 +1,15 @@
 //! `--nfs-addr`: its flags, its start, and its lines in the banner.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 
-use clap::Args;
+use admin_api::exports::NfsTls;
+use clap::{Args, ValueEnum};
+use cli::failure::Failure;
+use cli::nfs_host::{self, Transport};
 use file_gateway::nfs::budgets::Budgets;
-use file_gateway::nfs::config::{Config, PlainNames};
+use file_gateway::nfs::config::{Config, PlainNames, TlsConfig};
 use file_gateway::nfs::gateway::Gateway;
 use file_gateway::nfs::handles::HandleKey;
 use file_gateway::nfs::server;
@@ -14,6 +18,8 @@ use node::gateways::reactors::ClientStack;
 use platform::net::Listener;
 use platform::reactor::remote::Remote;
 use platform::stop::Stop;
+use platform::tls::rpc::{RECORDS_MAX, RpcTls};
+use proto::protection::PortTls;
 use telemetry::audit::trail::Trail;
 use types::network::Network;
 
@@ -32,12 +38,70 @@ pub struct NfsArgs {
     /// Let root on NFS clients act as root, not as user 65534
     #[arg(long, requires = "nfs_addr")]
     pub nfs_no_root_squash: bool,
+    /// Serve NFS inside TLS too (xprtsec=tls), with the certificate of --tls-cert; =required: only inside it
+    #[arg(long, value_enum, value_name = "MODE", env = "BIXI_NFS_TLS", requires = "nfs_addr")]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "optional")]
+    pub nfs_tls: Option<NfsTlsMode>,
+    /// Accept only NFS clients with a certificate from these authorities (PEM), and so no plain ones
+    #[arg(long, value_name = "FILE", env = "BIXI_NFS_CLIENT_CA", requires = "nfs_tls")]
+    pub nfs_client_ca: Option<PathBuf>,
+    /// For tests: close a connection after fewer records of TLS
+    #[arg(long, hide = true, value_name = "N", requires = "nfs_tls")]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=RECORDS_MAX))]
+    pub nfs_tls_records: Option<u64>,
+}
+
+/// Whether the NFS port takes plain calls beside TLS.
+#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
+pub enum NfsTlsMode {
+    /// Plain clients reach all but the exports with --tls
+    Optional,
+    /// Plain clients reach nothing
+    Required,
 }
 
 impl NfsArgs {
+    /// The certificate can also come from the configuration file, so the parser of the flags cannot check this.
+    pub fn check(&self, certificate: Option<&PathBuf>) -> Result<(), Failure> {
+        if self.nfs_tls.is_some() && certificate.is_none() {
+            return Err(Failure::usage("--nfs-tls needs a certificate: give --tls-cert and --tls-key"));
+        }
+        Ok(())
+    }
+
+    /// What the port demands of its clients; `None` if it has no TLS.
+    pub fn tls(&self) -> Option<NfsTls> {
+        Some(match self.nfs_tls? {
+            _ if self.nfs_client_ca.is_some() => NfsTls::Mutual,
+            NfsTlsMode::Required => NfsTls::Required,
+            NfsTlsMode::Optional => NfsTls::Optional,
+        })
+    }
+
+    /// The same, for the report on this server's protection.
+    pub fn port_tls(&self) -> PortTls {
+        match self.tls() {
+            None => PortTls::Off,
+            Some(NfsTls::Optional) => PortTls::Optional,
+            Some(NfsTls::Required | NfsTls::Mutual) => PortTls::Required,
+        }
+    }
+
     /// The gateway's settings.
-    pub fn config(&self, connections_max: usize, plain_names: PlainNames, node: &str, trail: &Arc<Trail>) -> Config {
+    pub fn config(
+        &self,
+        connections_max: usize,
+        plain_names: PlainNames,
+        node: &str,
+        trail: &Arc<Trail>,
+        certificate: Option<RpcTls>,
+    ) -> Config {
         Config {
+            tls: certificate.map(|certificate| TlsConfig {
+                certificate,
+                is_required: self.port_tls() == PortTls::Required,
+                records_max: self.nfs_tls_records.unwrap_or(RECORDS_MAX),
+            }),
             allowed: self.nfs_allow.clone(),
             squashes_root: !self.nfs_no_root_squash,
             connections_max,
@@ -85,15 +149,19 @@ pub async fn spawn(
 }
 
 /// The commands that mount an export.
-pub fn mount_commands(address: &str) -> String {
+pub fn mount_commands(address: &str, tls: Option<NfsTls>) -> String {
     let (host, port) = address.rsplit_once(':').unwrap_or_default();
     let host = if matches!(host, "0.0.0.0" | "[::]") { "HOST" } else { host };
+    let transport = Transport::of_port(tls);
+    let options = nfs_host::options_flag(port, transport, false);
+    if transport != Transport::Plain {
+        return format!("\nMount a tree bucket by NFS:\n\n  sudo mount -t nfs {options}{host}:/BUCKET PLACE\n");
+    }
     let command = format!("sudo mount -t nfs -o vers=3,tcp,port={port},mountport={port}");
     format!(
         "\nMount a tree bucket by NFS:\n\
-         \n  sudo mount -t nfs {}{host}:/BUCKET PLACE  # with locks between clients\
+         \n  sudo mount -t nfs {options}{host}:/BUCKET PLACE  # with locks between clients\
          \n  {command},nolock,noacl {host}:/BUCKET PLACE  # Linux\
-         \n  {command},locallocks {host}:/BUCKET PLACE  # macOS\n",
-        cli::nfs_host::options_flag(port, false)
+         \n  {command},locallocks {host}:/BUCKET PLACE  # macOS\n"
     )
 }

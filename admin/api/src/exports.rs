@@ -26,6 +26,9 @@ pub struct CreateExport {
     /// For a directory: clients may use source ports above 1023.
     #[serde(default)]
     pub any_port: bool,
+    /// For a directory: clients must use NFS over TLS.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub tls: bool,
     /// It is deleted after this time, of at most a hundred years.
     pub expires_seconds: Option<u64>,
     /// For a volume: clients use NVMe/TCP and prove a second secret by DH-HMAC-CHAP.
@@ -77,6 +80,8 @@ pub struct Export {
     pub squash: Option<Squash>,
     /// NFS clients may use source ports above 1023.
     pub any_port: bool,
+    /// NFS clients must use TLS.
+    pub tls: bool,
     /// Clients use NVMe/TCP with DH-HMAC-CHAP.
     pub chap: bool,
     /// The machine that `bixi volume connect`, `bixi mount` or the CSI driver has made it for.
@@ -121,6 +126,18 @@ pub struct NbdEndpoint {
     pub tls: bool,
 }
 
+/// What an NFS listener with TLS demands of its clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum NfsTls {
+    /// A client chooses, unless its export demands TLS.
+    Optional,
+    /// Every client uses TLS.
+    Required,
+    /// Every client uses TLS and shows a certificate.
+    Mutual,
+}
+
 /// What an NVMe/TCP host needs.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -161,6 +178,8 @@ pub struct ExportAccess {
     pub caller_address: Option<String>,
     /// For a directory: the address of this server's NFS listener, if it has one.
     pub nfs: Option<String>,
+    /// For a directory: null unless that listener has TLS.
+    pub nfs_tls: Option<NfsTls>,
 }
 
 request_without_body! {

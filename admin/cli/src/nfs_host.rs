@@ -10,7 +10,10 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use admin_api::exports::{ExportAccess, NfsTls};
 use platform::Platform;
+use platform::net::Stream;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use types::export::{is_wire_name, parse_id, public_part};
 
 use crate::failure::Failure;
@@ -41,45 +44,131 @@ const FLAGS: [(&str, libc::c_ulong); 14] = [
     ("_netdev", 0),
 ];
 
+/// A call of NULL with the credentials AUTH_TLS, after its record mark (RFC 9289).
+const TLS_PROBE: [u32; 11] = [0x8000_0028, 1, 0, 2, 100_003, 4, 0, 7, 0, 0, 0];
+/// The beginning of a reply that accepts it. A refusal has at least as many words.
+const TLS_ACCEPTED: [u32; 4] = [0x8000_0020, 1, 1, 0];
+
+/// How a client protects its connection.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Transport {
+    /// It does not.
+    Plain,
+    /// By TLS, in which the server shows a certificate.
+    Tls,
+    /// By TLS, in which the client shows one too.
+    MutualTls,
+}
+
+impl Transport {
+    /// The least that a port accepts.
+    pub fn of_port(tls: Option<NfsTls>) -> Transport {
+        match tls {
+            None | Some(NfsTls::Optional) => Transport::Plain,
+            Some(NfsTls::Required) => Transport::Tls,
+            Some(NfsTls::Mutual) => Transport::MutualTls,
+        }
+    }
+
+    /// The least that both an export and its port accept.
+    pub fn of_export(found: &ExportAccess) -> Transport {
+        match Transport::of_port(found.nfs_tls) {
+            Transport::Plain if found.export.tls => Transport::Tls,
+            transport => transport,
+        }
+    }
+
+    /// What is missing, if the kernel has failed to mount with this error because of TLS.
+    pub fn explain(self, error: &io::Error) -> Option<&'static str> {
+        match (self, error.raw_os_error()?) {
+            (Transport::Plain, _) => None,
+            (_, libc::EINVAL) => Some("the kernel refuses the mount options; NFS over TLS needs Linux 6.5 or later"),
+            (_, libc::ESRCH) => {
+                Some("NFS over TLS needs tlshd, which is not running: install ktls-utils, and start tlshd")
+            }
+            (Transport::Tls, libc::EACCES) => Some(
+                "the TLS handshake failed: tlshd needs the kernel module tls, and must trust the server's certificate \
+                 for the name or address that is mounted; see its log",
+            ),
+            (Transport::MutualTls, libc::EACCES | libc::EPERM) => Some(
+                "the TLS handshake failed: tlshd needs the kernel module tls and a certificate that --nfs-client-ca accepts, \
+                 and must trust the server's certificate for the name or address that is mounted; see its log",
+            ),
+            _ => None,
+        }
+    }
+
+    fn option(self) -> Option<&'static str> {
+        match self {
+            Transport::Plain => None,
+            Transport::Tls => Some("xprtsec=tls"),
+            Transport::MutualTls => Some("xprtsec=mtls"),
+        }
+    }
+}
+
 /// An NFS port that has answered.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub struct NfsPort {
     address: SocketAddr,
+    /// The name or address by which it was found. With TLS, the server's certificate must be issued for it.
+    host: String,
+    /// How it is mounted.
+    pub transport: Transport,
     /// This machine's address on the way there.
     pub source: IpAddr,
 }
 
 impl NfsPort {
     /// The kernel would wait for minutes for a port that does not answer.
-    pub async fn probe(platform: &Platform, listener: Option<&str>, access: &Access) -> Result<NfsPort, Failure> {
+    pub async fn probe(
+        platform: &Platform,
+        listener: Option<&str>,
+        transport: Transport,
+        access: &Access,
+    ) -> Result<NfsPort, Failure> {
         let address = as_reached(listener.ok_or_else(|| Failure::conflict("the server has no --nfs-addr"))?, access);
         let stream =
             platform.clock().timeout(PROBE_TIMEOUT, platform.net().connect(&address)).await.ok().and_then(Result::ok);
-        let port = stream.and_then(|stream| {
+        let port = stream.as_ref().and_then(|stream| {
             Some(NfsPort {
+                host: address.rsplit_once(':')?.0.to_owned(),
+                transport,
                 address: stream.peer_addr().parse().ok()?,
                 source: stream.local_addr().parse::<SocketAddr>().ok()?.ip(),
             })
         });
-        port.ok_or_else(|| {
-            Failure::unavailable(format!(
+        let (Some(port), Some(stream)) = (port, stream) else {
+            return Err(Failure::unavailable(format!(
                 "the NFS port at {address} does not answer; see the firewall and --nfs-public-addr"
-            ))
-        })
+            )));
+        };
+        // A port may also close the connection unread, as long as it has no export for this machine.
+        if transport != Transport::Plain
+            && matches!(platform.clock().timeout(PROBE_TIMEOUT, offers_tls(stream)).await, Ok(Ok(false)))
+        {
+            return Err(Failure::conflict(format!("the NFS port at {address} has no TLS; its server needs --nfs-tls")));
+        }
+        Ok(port)
     }
 
     /// Mounts the export with this secret name. It blocks, and fails with `NotFound` if the export does not admit this machine.
-    pub fn mount(self, name: &str, place: &Path, options: &[String]) -> io::Result<()> {
+    pub fn mount(&self, name: &str, place: &Path, options: &[String]) -> io::Result<()> {
         let server = self.address.ip();
-        let (host, transport) =
+        let (host, protocol) =
             if server.is_ipv6() { (format!("[{server}]"), "tcp6") } else { (server.to_string(), "tcp") };
         let mut data = format!(
-            "addr={server},port={},proto={transport},clientaddr={},sec=sys,hard,{TIMEOUTS}",
+            "addr={server},port={},proto={protocol},clientaddr={},sec=sys,hard,{TIMEOUTS}",
             self.address.port(),
             self.source
         );
+        let host = if self.transport == Transport::Plain { &host } else { &self.host };
+        data.extend(self.transport.option().map(|option| format!(",{option}")));
         let mut flags = 0;
         for option in options.iter().flat_map(|option| option.split(',')) {
+            if self.transport != Transport::Plain && evades_tls(option) {
+                return Err(io::ErrorKind::InvalidInput.into());
+            }
             match FLAGS.iter().find(|(name, _)| *name == option) {
                 Some((_, flag)) => flags |= flag,
                 None => data = format!("{data},{option}"),
@@ -142,16 +231,41 @@ pub fn detach(place: &Path) -> io::Result<()> {
 }
 
 /// What `mount -t nfs` needs besides the source and the place: nothing, or `-o` with its options and a space.
-pub fn options_flag(port: &str, is_read_only: bool) -> String {
-    let options = Vec::from_iter(
-        (port != STANDARD_PORT)
-            .then(|| format!("port={port}"))
-            .into_iter()
-            .chain(is_read_only.then(|| "ro".to_owned())),
-    );
+pub fn options_flag(port: &str, transport: Transport, is_read_only: bool) -> String {
+    let mut options = Vec::from_iter((port != STANDARD_PORT).then(|| format!("port={port}")));
+    // Without a version, mount.nfs falls back to version 3, and then sends the secret name in plain text.
+    options.extend(transport.option().map(|option| format!("vers=4,{option}")));
+    options.extend(is_read_only.then(|| "ro".to_owned()));
     if options.is_empty() { String::new() } else { format!("-o {} ", options.join(",")) }
+}
+
+/// Whether a mount option would send the export's name in plain text, as the MOUNT call of the versions before 4 does.
+fn evades_tls(option: &str) -> bool {
+    match option.split_once('=') {
+        Some(("vers" | "nfsvers", version)) => !version.starts_with('4'),
+        Some(("xprtsec", policy)) => policy == "none",
+        _ => matches!(option, "v2" | "v3"),
+    }
+}
+
+async fn offers_tls(mut stream: Stream) -> io::Result<bool> {
+    stream.write_all(TLS_PROBE.map(u32::to_be_bytes).as_flattened()).await?;
+    let mut reply = TLS_ACCEPTED.map(|_| [0; 4]);
+    stream.read_exact(reply.as_flattened_mut()).await?;
+    Ok(reply.map(u32::from_be_bytes) == TLS_ACCEPTED)
 }
 
 fn checked(result: libc::c_int) -> io::Result<()> {
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::evades_tls;
+
+    #[test]
+    fn options_that_would_send_the_name_in_plain_text_are_recognised() {
+        assert!(["vers=3", "nfsvers=3", "v3", "xprtsec=none"].into_iter().all(evades_tls));
+        assert!(!["vers=4.1", "nfsvers=4", "xprtsec=mtls", "nconnect=3", "ro"].into_iter().any(evades_tls));
+    }
 }

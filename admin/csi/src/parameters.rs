@@ -17,6 +17,8 @@ use crate::protocol::status::{Code, Status};
 pub const CHAP: &str = "chap";
 /// Likewise, for a shared claim.
 pub const ANY_PORT: &str = "anyPort";
+/// Likewise, for a shared claim.
+pub const TLS: &str = "tls";
 const TYPE: &str = "type";
 const FILES: &str = "files";
 /// Kubernetes adds such parameters by itself.
@@ -51,6 +53,7 @@ impl Parameters {
                 "iops" => all.iops = value.parse().map_err(|why| invalid(&why))?,
                 "bandwidth" => all.bytes_per_second = parse_size(value).map_err(|why| invalid(&why))?,
                 CHAP => all.requires_chap = value.parse().map_err(|why| invalid(&why))?,
+                TLS => return Err(invalid(&"NVMe/TCP has no TLS, so only a class with type: files has it")),
                 "trash" => {
                     all.trash.get_or_insert_default().keep_seconds =
                         Some(trash_seconds(value).map_err(|why| invalid(&why))?);
@@ -99,6 +102,7 @@ impl Parameters {
 #[derive(Default)]
 pub struct TreeParameters {
     pub takes_any_port: bool,
+    pub requires_tls: bool,
     pub keep_seconds: Option<u64>,
 }
 
@@ -111,8 +115,9 @@ impl TreeParameters {
             match name.as_str() {
                 TYPE if value == FILES => {}
                 ANY_PORT => all.takes_any_port = value.parse().map_err(|why| invalid(&why))?,
+                TLS => all.requires_tls = value.parse().map_err(|why| invalid(&why))?,
                 "trash" => all.keep_seconds = Some(trash_seconds(value).map_err(|why| invalid(&why))?),
-                _ => return Err(invalid(&"a class with type: files has only anyPort and trash")),
+                _ => return Err(invalid(&"a class with type: files has only anyPort, tls and trash")),
             }
         }
         Ok(all)
@@ -120,8 +125,9 @@ impl TreeParameters {
 
     /// See [`Parameters::summary`].
     pub fn summary(&self, source: &str) -> String {
+        let tls = if self.requires_tls { " tls=true" } else { "" };
         format!(
-            "anyPort={} trash={} source={source}",
+            "anyPort={} trash={} source={source}{tls}",
             self.takes_any_port,
             self.keep_seconds.map(|seconds| seconds.to_string()).unwrap_or_default()
         )

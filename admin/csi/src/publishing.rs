@@ -10,7 +10,7 @@ use types::network::Network;
 use super::capability::Usage;
 use super::cluster::Cluster;
 use super::ids::{NodeId, VolumeId, no_volume, required};
-use super::parameters::{ANY_PORT, CHAP};
+use super::parameters::{ANY_PORT, CHAP, TLS};
 use super::tree_id::TreeId;
 use crate::protocol::messages::{ControllerPublish, ControllerUnpublish, Published};
 use crate::protocol::status::{Code, Status};
@@ -39,12 +39,15 @@ impl ClaimId {
         Ok(match self {
             ClaimId::Volume(id) => CreateExport {
                 chap: switch(CHAP)?,
+                // The server refuses it for a volume.
+                tls: switch(TLS)?,
                 volume: Some(cluster.existing(id).await?.volume.name),
                 ..CreateExport::default()
             },
             // The kubelet sets the group of a claim's files as root.
             ClaimId::Tree(id) => CreateExport {
                 any_port: switch(ANY_PORT)?,
+                tls: switch(TLS)?,
                 bucket: Some(id.existing(cluster).await?.bucket),
                 squash: Some(Squash::None),
                 ..CreateExport::default()
@@ -99,6 +102,9 @@ pub async fn publish(cluster: &Cluster, request: ControllerPublish, allow: &[Net
         return Err(
             Code::AlreadyExists.because(format!("volume {id} is published to this node with another access mode"))
         );
+    }
+    if wanted.tls && !export.tls {
+        return Err(Code::AlreadyExists.because(format!("volume {id} is published to this node without TLS")));
     }
     Ok(Published { publish_context: BTreeMap::from([(EXPORT.to_owned(), export.id)]) })
 }

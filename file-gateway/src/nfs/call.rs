@@ -3,7 +3,9 @@
 use bytes::Bytes;
 use nfs3_types::mount::{self, MOUNT_PROGRAM};
 use nfs3_types::nfs3::{self, NFS_PROGRAM};
-use nfs3_types::rpc::{RPC_VERSION_2, accept_stat, auth_flavor, auth_stat, msg_type, reject_stat, reply_stat};
+use nfs3_types::rpc::{
+    RPC_VERSION_2, accept_stat, auth_flavor, auth_stat, fragment_header, msg_type, reject_stat, reply_stat,
+};
 use proto::tree::change::Caller;
 
 use super::credentials::Credentials;
@@ -12,6 +14,9 @@ use super::v4::compound::Compound;
 use super::xdr::{self, Reader};
 
 const VERSION_4: u32 = 4;
+/// The flavor of credentials with which a client asks for TLS, and the verifier with which the server agrees (RFC 9289).
+const AUTH_TLS: u32 = 7;
+const START_TLS: &[u8; 8] = b"STARTTLS";
 
 #[derive(Debug)]
 pub struct Call {
@@ -69,8 +74,12 @@ impl Procedure {
 pub enum Rejection {
     RpcVersion,
     Credentials,
+    /// The port serves only calls inside TLS.
+    Plain,
     Program,
-    ProgramVersion { highest: u32 },
+    ProgramVersion {
+        highest: u32,
+    },
     Procedure,
     Arguments,
 }
@@ -81,6 +90,26 @@ pub fn decode(record: Bytes) -> Option<(u32, Result<Call, Rejection>)> {
     let mut reader = Reader(record);
     let xid = reader.word()?;
     (reader.fixed::<msg_type>()? == msg_type::CALL).then(|| (xid, decode_body(reader, record_len)))
+}
+
+/// The transaction id of a record that asks for TLS: a call of NULL, of any program, with empty credentials of AUTH_TLS.
+pub fn tls_probe(record: &[u8]) -> Option<u32> {
+    const CALL: u32 = msg_type::CALL as u32;
+    const AUTH_NULL: u32 = auth_flavor::AUTH_NULL as u32;
+    let (words, []) = record.as_chunks() else { return None };
+    match <[[u8; 4]; 10]>::try_from(words).ok()?.map(u32::from_be_bytes) {
+        [xid, CALL, RPC_VERSION_2, _program, _version, 0, AUTH_TLS, 0, AUTH_NULL, 0] => Some(xid),
+        _ => None,
+    }
+}
+
+/// The reply to a probe, with its record mark.
+pub(super) fn start_tls_record(xid: u32) -> Vec<u8> {
+    let accepted = reply_stat::MSG_ACCEPTED as u32;
+    let head =
+        xdr::words(&[xid, msg_type::REPLY as u32, accepted, auth_flavor::AUTH_NULL as u32, START_TLS.len() as u32]);
+    let reply = [&head[..], START_TLS, &xdr::words(&[accept_stat::SUCCESS as u32])].concat();
+    [&fragment_header::new(reply.len() as u32, true).into_xdr_buf()[..], &reply].concat()
 }
 
 /// Whether a record that begins with these bytes can be a COMPOUND.
@@ -100,6 +129,7 @@ pub(super) fn reply_header(xid: u32, rejection: Option<Rejection>) -> Vec<u8> {
         None => accepted(accept_stat::SUCCESS, &[]),
         Some(Rejection::RpcVersion) => denied(reject_stat::RPC_MISMATCH, &[RPC_VERSION_2; 2]),
         Some(Rejection::Credentials) => denied(reject_stat::AUTH_ERROR, &[auth_stat::AUTH_BADCRED as u32]),
+        Some(Rejection::Plain) => denied(reject_stat::AUTH_ERROR, &[auth_stat::AUTH_TOOWEAK as u32]),
         Some(Rejection::Program) => accepted(accept_stat::PROG_UNAVAIL, &[]),
         Some(Rejection::ProgramVersion { highest }) => accepted(accept_stat::PROG_MISMATCH, &[nfs3::VERSION, highest]),
         Some(Rejection::Procedure) => accepted(accept_stat::PROC_UNAVAIL, &[]),
@@ -150,4 +180,27 @@ fn of_mount(number: MOUNT_PROGRAM, reader: &mut Reader) -> Option<Procedure> {
             Procedure::Nothing
         }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Rejection, decode, start_tls_record, tls_probe, xdr};
+
+    const PROBE: [u32; 10] = [9, 0, 2, 100_003, 4, 0, 7, 0, 0, 0];
+
+    #[test]
+    fn only_an_empty_null_call_with_auth_tls_is_a_probe() {
+        assert_eq!(tls_probe(&xdr::words(&PROBE)), Some(9));
+        assert_eq!(tls_probe(&[xdr::words(&PROBE), vec![0; 4]].concat()), None);
+        let mut compound = PROBE;
+        compound[5] = 1;
+        assert_eq!(tls_probe(&xdr::words(&compound)), None);
+        assert!(matches!(decode(xdr::words(&compound).into()), Some((9, Err(Rejection::Credentials)))));
+    }
+
+    #[test]
+    fn the_reply_to_a_probe_keeps_its_bytes() {
+        let head = xdr::words(&[0x8000_0020, 9, 1, 0, 0, 8]);
+        assert_eq!(start_tls_record(9), [&head[..], b"STARTTLS", &[0; 4]].concat());
+    }
 }

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use platform::tls::rpc::RpcTls;
 use telemetry::audit::trail::Trail;
 use types::network::Network;
 
@@ -17,6 +18,17 @@ pub struct Config {
     /// The name of this node, for the list of an export's connections.
     pub node: String,
     pub trail: Arc<Trail>,
+    /// Without it, a client that asks for TLS is refused.
+    pub tls: Option<TlsConfig>,
+}
+
+#[derive(Clone)]
+pub struct TlsConfig {
+    pub certificate: RpcTls,
+    /// A plain connection gets nothing but the NULL procedure.
+    pub is_required: bool,
+    /// A connection is closed when it has carried so many records of TLS in one direction.
+    pub records_max: u64,
 }
 
 /// Which trees clients mount as `/BUCKET`. Such a client has shown no key.

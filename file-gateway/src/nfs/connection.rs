@@ -26,6 +26,7 @@ use super::metering::MeteredCall;
 use super::peer::Peer;
 use super::request::RECORD_LEN_MAX;
 use super::service::Service;
+use super::start_tls::{KeyUse, StartTls};
 
 const SHORT_RECORD_LEN: usize = 16 << 10;
 /// A call of version 4 of up to this length is skipped and refused if it is too long. A longer one ends its connection.
@@ -47,10 +48,19 @@ pub(super) struct Connection {
     pub service: Rc<Service>,
     /// Shared by all connections.
     pub all_calls: Arc<Semaphore>,
-    pub peer: Rc<Peer>,
     pub permit: Permit,
     /// The gateway's stall count at the time when the connection was accepted.
     pub stalls_before: StallCount,
+}
+
+/// The two directions of a connection.
+struct Channel {
+    reader: BufReader<ReadHalf<Stream>>,
+    writer: WriteHalf<Stream>,
+    /// The first call, if it has been read to see whether it asks for TLS.
+    first: Option<Record>,
+    /// `None` without TLS.
+    key_use: Option<KeyUse>,
 }
 
 struct Record {
@@ -76,50 +86,119 @@ struct ReceivedCall {
 }
 
 impl Connection {
-    pub async fn run(&self, stream: Stream) -> io::Result<()> {
-        if !self.peer.may_use_plain_names && !self.service.admission.exports.are_any().await {
+    pub async fn run(&self, stream: Stream, mut peer: Peer) -> io::Result<()> {
+        if !peer.may_use_plain_names && !self.service.admission.exports.are_any().await {
             tracing::warn!(
                 peer = stream.peer_addr(),
                 "an NFS client was refused: --nfs-allow does not name its address"
             );
             return Ok(());
         }
-        let (reader, writer) = tokio::io::split(stream);
+        let clock = self.platform.clock();
+        let mut named_by = clock.now() + UNNAMED;
+        let mut channel = Channel::new(stream, None);
+        if let Some(tls) = &self.service.tls {
+            let probe = self.read_probe(tls, &mut channel);
+            if let Some(xid) = self.while_wanted(&peer, named_by, probe).await? {
+                // A stall does not interrupt the handshake, since Linux would pass that failure on to its programs.
+                channel = self.unless_evicted(channel.inside_tls(tls, xid)).await?;
+                peer.origin.has_tls = true;
+                named_by = clock.now() + UNNAMED;
+            }
+        }
+        let peer = Rc::new(peer);
+        let Channel { reader, writer, first, key_use } = channel;
         let (replies, queue) = mpsc::channel(CALLS_MAX);
         let serving = async {
             tokio::select! {
                 biased;
-                () = self.permit.evicted() => Ok(()),
-                () = self.stays_unnamed() => Err(io::Error::other("it has named no export")),
-                result = self.send(BufWriter::new(writer), queue) => result,
-                result = self.receive(BufReader::new(reader), replies) => result,
+                result = self.send(BufWriter::new(writer), queue, key_use) => result,
+                result = self.receive(&peer, reader, first, replies) => result,
             }
         };
-        self.service.stalls.unless_stalled(self.stalls_before, serving).await.unwrap_or(Ok(()))
+        self.while_wanted(&peer, named_by, serving).await
     }
 
-    async fn stays_unnamed(&self) {
-        if !self.service.admission.serves_plain_names(&self.peer) {
-            self.platform.clock().sleep(UNNAMED).await;
-            if !self.peer.is_known.get() {
+    /// Fails if the connection is evicted, the gateway stalls, or the client needs an export and has named none by `named_by`.
+    async fn while_wanted<T>(
+        &self,
+        peer: &Peer,
+        named_by: Instant,
+        work: impl Future<Output = io::Result<T>>,
+    ) -> io::Result<T> {
+        let while_named = async {
+            tokio::select! {
+                biased;
+                () = self.stays_unnamed(peer, named_by) => Err(io::Error::other("it has named no export")),
+                result = work => result,
+            }
+        };
+        let result = self.service.stalls.unless_stalled(self.stalls_before, self.unless_evicted(while_named)).await;
+        result.unwrap_or_else(|| Err(io::Error::other("the gateway has stalled")))
+    }
+
+    async fn unless_evicted<T>(&self, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+        tokio::select! {
+            biased;
+            () = self.permit.evicted() => Err(io::Error::other("another connection needs its place")),
+            result = work => result,
+        }
+    }
+
+    async fn stays_unnamed(&self, peer: &Peer, named_by: Instant) {
+        if !self.service.admission.serves_plain_names(peer) {
+            self.platform.clock().sleep_until(named_by).await;
+            if !peer.is_known.get() {
                 return;
             }
         }
         std::future::pending().await
     }
 
-    async fn receive(&self, mut reader: BufReader<ReadHalf<Stream>>, replies: Sender<Option<Reply>>) -> io::Result<()> {
+    /// Reads the first record. Returns its transaction id if it is a probe to accept, and otherwise leaves it in `channel`.
+    async fn read_probe(&self, tls: &StartTls, channel: &mut Channel) -> io::Result<Option<u32>> {
+        let record = self.next_record(&mut channel.reader, &self.service.anonymous_meter()).await?;
+        if let Some(xid) = call::tls_probe(&record.bytes) {
+            if !tls.lacks_level().await {
+                return Ok(Some(xid));
+            }
+            tracing::warn!("an NFS client was refused TLS, which needs `bixi cluster finalize`");
+        }
+        channel.first = Some(record);
+        Ok(None)
+    }
+
+    async fn next_record(&self, reader: &mut BufReader<ReadHalf<Stream>>, meter: &HostMeter) -> io::Result<Record> {
+        reader.fill_buf().await?;
+        self.platform.clock().timeout(SEND_TIMEOUT, read_record(reader, meter)).await.map_err(io::Error::other)?
+    }
+
+    /// The same for a record after the first. Where TLS is offered, none of them may ask for it.
+    async fn later_record(&self, reader: &mut BufReader<ReadHalf<Stream>>, meter: &HostMeter) -> io::Result<Record> {
+        let record = self.next_record(reader, meter).await?;
+        if self.service.tls.is_some() && call::tls_probe(&record.bytes).is_some() {
+            return Err(io::Error::other("only the first call may ask for TLS"));
+        }
+        Ok(record)
+    }
+
+    async fn receive(
+        &self,
+        peer: &Rc<Peer>,
+        mut reader: BufReader<ReadHalf<Stream>>,
+        mut first: Option<Record>,
+        replies: Sender<Option<Reply>>,
+    ) -> io::Result<()> {
         let clock = self.platform.clock();
         let mut last_known = self.service.anonymous_meter();
         while let Ok(slot) = replies.clone().reserve_owned().await {
-            reader.fill_buf().await?;
-            let Record { bytes: record, skipped_len, _memory } = clock
-                .timeout(SEND_TIMEOUT, read_record(&mut reader, &last_known))
-                .await
-                .map_err(io::Error::other)??;
+            let Record { bytes: record, skipped_len, _memory } = match first.take() {
+                Some(record) => record,
+                None => self.later_record(&mut reader, &last_known).await?,
+            };
             let record_len = record.len();
-            let (xid, mut call) =
-                call::decode(record).ok_or_else(|| io::Error::other("a record is not an RPC call"))?;
+            let (xid, call) = call::decode(record).ok_or_else(|| io::Error::other("a record is not an RPC call"))?;
+            let mut call = call.and_then(|call| self.service.check_transport(peer, call));
             if let Ok(Call { procedure: Procedure::Compound(compound), .. }) = &mut call {
                 compound.record_len += skipped_len;
             }
@@ -129,7 +208,7 @@ impl Connection {
                 return Err(io::Error::other("a COMPOUND announces more operations than it has words"));
             }
             let known = match &call {
-                Ok(call) => self.service.receive(&self.peer, call).await,
+                Ok(call) => self.service.receive(peer, call).await,
                 Err(_) => None,
             };
             if let Some(known) = known.as_ref().filter(|known| known.tenant.is_account || !last_known.tenant.is_account)
@@ -146,7 +225,7 @@ impl Connection {
                 xid,
                 call,
             };
-            let running = self.answer(received, replies.clone());
+            let running = self.answer(peer, received, replies.clone());
             self.platform.tasks().spawn(async move {
                 slot.send(running.await);
             });
@@ -157,12 +236,13 @@ impl Connection {
     /// A call that still waits for its turn when the connection ends is dropped, since its client may have gone to another node.
     fn answer(
         &self,
+        peer: &Rc<Peer>,
         received: ReceivedCall,
         replies: Sender<Option<Reply>>,
     ) -> impl Future<Output = Option<Reply>> + use<> {
         let ReceivedCall { xid, call, mut metered, memory, deadline } = received;
         let service = Rc::clone(&self.service);
-        let peer = Rc::clone(&self.peer);
+        let peer = Rc::clone(peer);
         let platform = self.platform.clone();
         let all_calls = Arc::clone(&self.all_calls);
         let stalls_before = self.stalls_before;
@@ -192,11 +272,13 @@ impl Connection {
         }
     }
 
-    /// A call without a reply ends the connection.
+    /// A call without a reply ends the connection. So does a key that is used up: the client connects again, and repeats the
+    /// calls that were not answered.
     async fn send(
         &self,
         mut writer: BufWriter<WriteHalf<Stream>>,
         mut queue: Receiver<Option<Reply>>,
+        key_use: Option<KeyUse>,
     ) -> io::Result<()> {
         while let Some(Some(reply)) = queue.recv().await {
             let mark = fragment_header::new((reply.header.len() + reply.results.len()) as u32, true).into_xdr_buf();
@@ -206,8 +288,32 @@ impl Connection {
                 writer.flush().await
             };
             self.platform.clock().timeout(SEND_TIMEOUT, sending).await.map_err(io::Error::other)??;
+            if key_use.as_ref().is_some_and(KeyUse::is_exhausted) {
+                return self
+                    .platform
+                    .clock()
+                    .timeout(SEND_TIMEOUT, writer.shutdown())
+                    .await
+                    .map_err(io::Error::other)?;
+            }
         }
         Ok(())
+    }
+}
+
+impl Channel {
+    fn new(stream: Stream, key_use: Option<KeyUse>) -> Channel {
+        let (reader, writer) = tokio::io::split(stream);
+        Channel { reader: BufReader::new(reader), writer, first: None, key_use }
+    }
+
+    /// Anybody on the way could have added bytes behind the probe, so they must never count as sent inside TLS.
+    async fn inside_tls(self, tls: &StartTls, xid: u32) -> io::Result<Channel> {
+        if !self.reader.buffer().is_empty() {
+            return Err(io::Error::other("bytes follow the probe for TLS"));
+        }
+        let (stream, key_use) = tls.accept(xid, self.reader.into_inner().unsplit(self.writer)).await?;
+        Ok(Channel::new(stream, Some(key_use)))
     }
 }
 

@@ -80,6 +80,7 @@ impl From<LogFailing> for Status {
 pub(super) fn mount_status(errno: Errno) -> mountstat3 {
     match errno {
         Errno::NotFound | Errno::Stale => mountstat3::MNT3ERR_NOENT,
+        Errno::Access => mountstat3::MNT3ERR_ACCES,
         Errno::NotDirectory => mountstat3::MNT3ERR_NOTDIR,
         Errno::Invalid => mountstat3::MNT3ERR_INVAL,
         Errno::NameTooLong => mountstat3::MNT3ERR_NAMETOOLONG,

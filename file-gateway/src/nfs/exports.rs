@@ -50,6 +50,11 @@ impl Export {
     fn admits(&self, peer: &Peer) -> bool {
         self.listed.row.admits(peer.address) && (peer.origin.has_privileged_port || self.target.takes_any_port)
     }
+
+    /// Only a client that the export admits otherwise learns this.
+    fn check_transport(&self, peer: &Peer) -> client::trees::Result<()> {
+        if self.listed.row.requires_tls && !peer.origin.has_tls { Err(Errno::Access) } else { Ok(()) }
+    }
 }
 
 impl Exports {
@@ -73,6 +78,7 @@ impl Exports {
     /// The handle of the root of the export that has this secret name.
     pub async fn mount(&self, name: &str, peer: &Peer) -> client::trees::Result<Vec<u8>> {
         let export = self.find(name, peer).await?.ok_or(Errno::NotFound).inspect_err(|_| peer.host().refuse(name))?;
+        export.check_transport(peer).inspect_err(|_| peer.host().refuse(name))?;
         peer.note_use(&export.listed, &self.connections).map_err(|_| Errno::Io)?;
         self.forget(export.listed.row.id);
         Ok(export.key.encode(FileId { bucket: export.target.bucket(), inode: export.target.inode }))
@@ -89,6 +95,7 @@ impl Exports {
         if !export.admits(peer) {
             return Err(Errno::Stale.into());
         }
+        export.check_transport(peer)?;
         peer.note_use(&export.listed, &self.connections)?;
         Ok((export, file))
     }

@@ -26,6 +26,7 @@ use super::open_trees::{Expiry, OpenTrees};
 use super::peer::Peer;
 use super::reply_cache::ReplyCache;
 use super::service::Service;
+use super::start_tls::StartTls;
 use super::v4::clients::{Clients, LeaseRenewal};
 use super::v4::open_recorder::{OpenRecorder, OpenRecording};
 use super::v4::service::CompoundService;
@@ -74,6 +75,7 @@ impl Gateway {
         let stalls = Stalls::new(platform.clock().clone());
         let stall_check = platform.spawn_worker(stalls.clone());
         let exports = Exports::new(&meta, &config.node);
+        let tls = config.tls.clone().map(|tls| StartTls::new(&meta, tls));
         let tenants = Arc::clone(meta.tenants());
         let clients = Rc::new(Clients::new(&meta));
         let renewal = platform.spawn_worker(LeaseRenewal(Rc::clone(&clients)));
@@ -85,7 +87,7 @@ impl Gateway {
         let compounds = CompoundService::new(&platform, Rc::clone(&admission), clients, Rc::clone(&recorder), &budgets);
         let replies = ReplyCache::new(platform.clock().clone());
         let call_shares = budgets.call_shares.clone();
-        let service = Rc::new(Service { admission, compounds, replies, stalls, call_shares });
+        let service = Rc::new(Service { admission, compounds, replies, stalls, tls, call_shares });
         Gateway { platform, service, budgets, recorder, recording, other_workers: [expiry, renewal, stall_check] }
     }
 
@@ -97,16 +99,16 @@ impl Gateway {
     pub(super) fn serve(&self, stream: Stream) {
         let Gateway { platform, service, budgets, .. } = self;
         let source = source_of(&stream);
-        let peer = Rc::new(Peer::new(platform, source, &service.admission.config));
+        let peer = Peer::new(platform, source, &service.admission.config);
         let limiter = if peer.may_use_plain_names { &budgets.allowed_connections } else { &budgets.other_connections };
         // At the limit, the connection that has been silent longest is closed. Its client connects again when it needs to.
         let Some(permit) = limiter.enter(platform.clock().now()) else { return };
         let stalls_before = service.stalls.count();
         let service = Rc::clone(service);
         let all_calls = Arc::clone(&budgets.calls);
-        let connection = Connection { platform: platform.clone(), service, all_calls, peer, permit, stalls_before };
+        let connection = Connection { platform: platform.clone(), service, all_calls, permit, stalls_before };
         platform.tasks().spawn(async move {
-            if let Err(error) = connection.run(stream).await {
+            if let Err(error) = connection.run(stream, peer).await {
                 tracing::debug!(peer = %source, %error, "an NFS connection ended");
             }
         });

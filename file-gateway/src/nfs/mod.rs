@@ -1,4 +1,5 @@
 //! NFS on one TCP port, without a portmapper: version 3 with its MOUNT protocol (RFC 1813), and version 4 in [`v4`].
+//! A connection may begin by changing to TLS (RFC 9289).
 //!
 //! ```text
 //! server -> gateway -> connection -> call -> service -> procedures (3) -> served_file -> open_tree -> mount core
@@ -31,5 +32,6 @@ mod served_file;
 pub mod server;
 mod service;
 mod slow_reads;
+mod start_tls;
 pub mod v4;
 mod xdr;

@@ -42,9 +42,10 @@ pub(super) struct Peer {
 impl Peer {
     pub fn new(platform: &Platform, source: SocketAddr, config: &Config) -> Peer {
         let address = source.ip().to_canonical();
+        let has_privileged_port = source.port() < UNPRIVILEGED_PORT;
         Peer {
             address,
-            origin: NfsOrigin { address: address.to_string(), has_privileged_port: source.port() < UNPRIVILEGED_PORT },
+            origin: NfsOrigin { address: address.to_string(), has_privileged_port, has_tls: false },
             may_use_plain_names: config.allows(address),
             is_known: Cell::new(false),
             sessions: RefCell::default(),

@@ -23,6 +23,8 @@ const HASHED_LEN: usize = 1024;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct CallKey {
     pub client: IpAddr,
+    /// A plain call must neither get the reply of a call inside TLS, nor leave one for it.
+    pub has_tls: bool,
     pub xid: u32,
     pub procedure: u32,
     pub uid: u32,
@@ -79,7 +81,8 @@ mod tests {
 
     #[test]
     fn a_busy_account_pushes_out_only_its_own_replies() {
-        let key = |xid| CallKey { client: [127, 0, 0, 1].into(), xid, procedure: 0, uid: 0, digest: [0; 32] };
+        let client = [127, 0, 0, 1].into();
+        let key = |xid| CallKey { client, has_tls: false, xid, procedure: 0, uid: 0, digest: [0; 32] };
         let simulation = Simulation::new(1, SimOptions::default());
         let cache = ReplyCache::new(simulation.platform().clock().clone());
         let [modest, busy] = [1, 2].map(|tenant| cache.slot(Holder::Tenant(tenant), key(0)));

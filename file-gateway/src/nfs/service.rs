@@ -22,6 +22,7 @@ use super::peer::Peer;
 use super::procedures::Operation;
 use super::reply_cache::{self, CallKey, ReplyCache};
 use super::request::Request;
+use super::start_tls::StartTls;
 use super::v4::service::CompoundService;
 use super::xdr::{self, Reader};
 
@@ -30,11 +31,18 @@ pub(super) struct Service {
     pub compounds: CompoundService,
     pub replies: ReplyCache,
     pub stalls: Stalls,
+    pub tls: Option<StartTls>,
     /// The calls that run or wait for their reply to be sent, by account.
     pub call_shares: FairBudget,
 }
 
 impl Service {
+    /// This comes before anything else looks at a call. NULL stays open, for the health checks of load balancers.
+    pub fn check_transport(&self, peer: &Peer, call: Call) -> std::result::Result<Call, Rejection> {
+        let lacks_tls = !peer.origin.has_tls && self.tls.as_ref().is_some_and(|tls| tls.config.is_required);
+        if lacks_tls && !matches!(call.procedure, Procedure::Nothing) { Err(Rejection::Plain) } else { Ok(call) }
+    }
+
     /// Takes note of a call that has arrived, and returns what it is charged to. A client's lease is renewed here, before any wait.
     pub async fn receive(&self, peer: &Peer, call: &Call) -> Option<HostMeter> {
         peer.note_name(&call.machine);
@@ -90,7 +98,8 @@ impl Service {
                     async { running.await.unwrap_or_else(|status| Some(status.encode(number))).map(Bytes::from) };
                 let results = if is_change {
                     let digest = reply_cache::digest(&call.arguments);
-                    let key = CallKey { client: peer.address, xid, procedure: number as u32, uid, digest };
+                    let has_tls = peer.origin.has_tls;
+                    let key = CallKey { client: peer.address, has_tls, xid, procedure: number as u32, uid, digest };
                     self.replies.run_once(metered.holder(), key, encoded).await?
                 } else {
                     encoded.await?

@@ -28,12 +28,22 @@ pub fn calls(input: &mut Input) {
     if input.once_in(2) {
         input.damage(&mut record);
     }
+    check_probe(input);
     let Some((_, Ok(call))) = call::decode(record.into()) else { return };
     assert!(!call.caller.is_checked && call.caller.groups.len() <= 16);
     let Procedure::File { handle, request, .. } = call.procedure else { return };
     assert_eq!(key.decode(&handle), (handle == valid).then_some(file));
     if let Request::Read { len, .. } | Request::List { len_max: len, .. } = *request {
         assert!(len <= IO_LEN_MAX);
+    }
+}
+
+/// A probe for TLS is never taken for a call that is served.
+fn check_probe(input: &mut Input) {
+    let mut record = Vec::from_iter([1, 0, 2, 100_003, 4, 0, 7, 0, 0, 0].into_iter().flat_map(u32::to_be_bytes));
+    input.damage(&mut record);
+    if let Some(xid) = call::tls_probe(&record) {
+        assert!(matches!(call::decode(record.into()), Some((own, Err(_))) if own == xid));
     }
 }
 

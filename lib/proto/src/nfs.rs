@@ -25,6 +25,9 @@ pub struct NfsOrigin {
     pub address: String,
     #[prost(bool, tag = "2")]
     pub has_privileged_port: bool,
+    /// Since feature level 44.
+    #[prost(bool, tag = "3")]
+    pub has_tls: bool,
 }
 
 /// What a client keeps through its restarts.
@@ -168,9 +171,11 @@ impl NfsOwner {
 }
 
 impl NfsClientRow {
+    /// A plain client is not used through TLS either, since plain connections would reach what it did there.
     pub fn admits(&self, origin: &NfsOrigin) -> bool {
         let own = &self.owner.origin;
-        (origin.has_privileged_port || !own.has_privileged_port)
+        origin.has_tls == own.has_tls
+            && (origin.has_privileged_port || !own.has_privileged_port)
             && (origin.address == own.address || self.other_addresses.contains(&origin.address))
     }
 
@@ -193,6 +198,9 @@ impl NfsClientRow {
     }
 
     pub fn level(&self) -> u64 {
+        if self.owner.origin.has_tls {
+            return level::NFS_TLS;
+        }
         let is_newer = self.principal.is_some() || self.has_reclaimed || self.settled_generation != 0;
         if is_newer { level::NFS_OPENS } else { level::NFS4 }
     }
@@ -201,5 +209,35 @@ impl NfsClientRow {
 impl BeginNfsSession {
     pub fn level(&self) -> u64 {
         if self.shared_generation == 0 { level::NFS4 } else { level::NFS_OPENS }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message;
+
+    use super::{NfsClientRow, NfsOrigin, NfsOwner, level};
+
+    fn origin(has_tls: bool) -> NfsOrigin {
+        NfsOrigin { address: "::1".into(), has_privileged_port: true, has_tls }
+    }
+
+    fn client(has_tls: bool) -> NfsClientRow {
+        NfsClientRow { owner: NfsOwner { origin: origin(has_tls), digest: Vec::new() }, ..NfsClientRow::default() }
+    }
+
+    #[test]
+    fn a_client_is_used_only_with_tls_or_only_without() {
+        for has_tls in [false, true] {
+            assert!(client(has_tls).admits(&origin(has_tls)));
+            assert!(!client(has_tls).admits(&origin(!has_tls)));
+        }
+    }
+
+    #[test]
+    fn only_a_client_with_tls_has_new_bytes_and_needs_the_level() {
+        assert_eq!(origin(false).encode_to_vec(), b"\x0a\x03::1\x10\x01");
+        assert_eq!(origin(true).encode_to_vec(), b"\x0a\x03::1\x10\x01\x18\x01");
+        assert_eq!([client(false).level(), client(true).level()], [level::NFS4, level::NFS_TLS]);
     }
 }

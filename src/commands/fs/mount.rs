@@ -26,7 +26,7 @@ use proto::tree::errno::Errno;
 
 use super::mount_guard::MountGuard;
 use super::mount_place;
-use super::nfs_mount::NfsMount;
+use super::nfs_mount::{NfsMount, NfsOptions};
 use super::tree::{Tree, failure, split};
 
 /// `bixi mount NAME[/DIR] PLACE`.
@@ -42,7 +42,8 @@ pub struct MountArgs {
     /// writeback (many small files are made much faster, and are durable only after fsync or a second), remount, context=LABEL,
     /// cache=SIZE (for names and attributes; 128M, 0 = none), strict (the kernel keeps no names), timeout=SECONDS (until a call fails with EIO; 120, 0 = never), admin=HOST:PORT, credentials=FILE, log=FILE (with
     /// --daemon the system's log by default), saveto=DIR (for changes that the tree does not take; /var/tmp),
-    /// nfs=HOST:PORT (with a tenant's key, which mounts by NFS: not the address that the server names), and the usual words of fstab
+    /// nfs=HOST:PORT (with a tenant's key, which mounts by NFS: not the address that the server names), tls (NFS only inside TLS; a direct
+    /// mount always uses it), and the usual words of fstab
     #[arg(short, long, value_delimiter = ',')]
     pub options: Vec<String>,
     /// The same as -o ro
@@ -164,7 +165,7 @@ struct Settings {
     is_remount: bool,
     is_detached: bool,
     log: Option<PathBuf>,
-    nfs_address: Option<String>,
+    nfs: NfsOptions,
     rescue_directory: Option<PathBuf>,
 }
 
@@ -184,7 +185,7 @@ impl Settings {
             is_remount: args.options.iter().any(|option| option == "remount"),
             is_detached: args.detached,
             log: None,
-            nfs_address: None,
+            nfs: NfsOptions::default(),
             rescue_directory: None,
         };
         join_quoted(&args.options).iter().try_for_each(|option| settings.apply(option))?;
@@ -243,7 +244,8 @@ impl Settings {
             }
             ("admin", Some(address)) => self.access.admin_addr = address.to_owned(),
             ("credentials", Some(file)) => self.access.credentials = file.into(),
-            ("nfs", Some(address)) => self.nfs_address = Some(address.to_owned()),
+            ("nfs", Some(address)) => self.nfs.address = Some(address.to_owned()),
+            ("tls", None) => self.nfs.requires_tls = true,
             ("log", Some(file)) => self.log = Some(file.into()),
             ("saveto", Some(directory)) => {
                 let directory = Path::new(directory);
@@ -377,7 +379,7 @@ async fn serve_by_nfs(
     refusal: Failure,
 ) -> Result<(), Failure> {
     let wanted = &settings.fuse;
-    let mount = match NfsMount::plan(platform, &settings.access, wanted, settings.nfs_address.as_deref()).await {
+    let mount = match NfsMount::plan(platform, &settings.access, wanted, &settings.nfs).await {
         Err(why) if why.message != refusal.message && (why.is_conflict() || why.exit_code == NOT_PERMITTED) => {
             return Err(Failure {
                 message: format!("it cannot be mounted by NFS ({}), nor directly: {}", why.message, refusal.message),

@@ -15,7 +15,7 @@ use cli::clients::admin::Admin;
 use cli::clients::following::NodeFollower;
 use cli::failure::Failure;
 use cli::flags::Access;
-use cli::nfs_host::{self, NfsPort};
+use cli::nfs_host::{self, NfsPort, Transport};
 use cli::nvme_host::{on_own_thread, sysfs};
 use crypto::hash::{hex_encode, sha256};
 use file_gateway::fuse::session::Options;
@@ -31,6 +31,14 @@ const POLL: Duration = Duration::from_millis(200);
 /// For so long the deletion of the export is tried while the cluster does not answer.
 const DELETE_PATIENCE: Duration = Duration::from_secs(60);
 
+/// The options of `bixi mount` that concern only NFS.
+#[derive(Default)]
+pub struct NfsOptions {
+    /// It replaces the NFS address that the server names.
+    pub address: Option<String>,
+    pub requires_tls: bool,
+}
+
 pub struct NfsMount {
     platform: Platform,
     admin: Admin,
@@ -43,12 +51,12 @@ pub struct NfsMount {
 }
 
 impl NfsMount {
-    /// Checks all that can be known without making an export. `listener` replaces the NFS address that the server names.
+    /// Checks all that can be known without making an export.
     pub async fn plan(
         platform: &Platform,
         access: &Access,
         wanted: &Options,
-        listener: Option<&str>,
+        nfs: &NfsOptions,
     ) -> Result<NfsMount, Failure> {
         let admin = Admin::new(platform, access)?;
         let (bucket, path) = split(&wanted.source);
@@ -61,10 +69,13 @@ impl NfsMount {
             // Root on this machine has the key, and could make any export with it.
             squash: Some(Squash::None),
             holder: Some(machine.clone()),
+            tls: nfs.requires_tls,
             ..CreateExport::default()
         };
         let planned = admin.call(&CreateExport { dry_run: true, ..request.clone() }).await?.body;
-        let port = NfsPort::probe(platform, listener.or(planned.nfs.as_deref()), access).await?;
+        let transport = Transport::of_export(&planned);
+        let port =
+            NfsPort::probe(platform, nfs.address.as_deref().or(planned.nfs.as_deref()), transport, access).await?;
         if let Some(obstacle) = nfs_host::obstacle() {
             return Err(Failure::conflict(obstacle));
         }
@@ -90,7 +101,7 @@ impl NfsMount {
             platform: platform.clone(),
             admin,
             port,
-            request: CreateExport { from, holder, ..request },
+            request: CreateExport { from, holder, tls: transport != Transport::Plain, ..request },
             place: wanted.place.clone(),
             location,
             options,
@@ -136,7 +147,7 @@ impl NfsMount {
     /// `None` if the export does not admit this machine.
     async fn try_mount(&self, request: &CreateExport) -> Result<Option<String>, Failure> {
         let made = self.admin.call(request).await?.body;
-        let port = self.port;
+        let port = self.port.clone();
         let place = self.place.clone();
         let options = self.options.clone();
         let Err(error) = on_own_thread(&self.platform, move || Ok(port.mount(&made.name, &place, &options))).await?
@@ -144,10 +155,10 @@ impl NfsMount {
             return Ok(Some(made.export.id));
         };
         self.delete(&made.export.id).await?;
-        if error.kind() == ErrorKind::NotFound {
-            Ok(None)
-        } else {
-            Err(Failure::caused("the kernel's NFS client cannot mount it", &error))
+        match self.port.transport.explain(&error) {
+            Some(why) => Err(Failure::conflict(why)),
+            None if error.kind() == ErrorKind::NotFound => Ok(None),
+            None => Err(Failure::caused("the kernel's NFS client cannot mount it", &error)),
         }
     }
 

@@ -11,7 +11,7 @@ use admin_api::volume_claims::GetVolumeCapacity;
 use crate::capability::Usage;
 use crate::cluster::Cluster;
 use crate::ids::{SnapshotId, VolumeId, hash, no_volume, required, stored_name};
-use crate::parameters::{self, ANY_PORT, Capacity, TreeParameters, claim_of};
+use crate::parameters::{self, ANY_PORT, Capacity, TLS, TreeParameters, claim_of};
 use crate::protocol::messages::{
     AvailableCapacity, Confirmed, ContentSource, ControllerExpand, CreateSnapshot, CreateVolume, CreatedSnapshot,
     CreatedVolume, Expanded, GetCapacity, Snapshot, Validate, Validated, Volume, VolumeCapability,
@@ -70,7 +70,9 @@ pub async fn create(cluster: &Cluster, request: &CreateVolume) -> Result<Created
             Code::AlreadyExists.because(format!("{} has this name, and another size, class or source", tree.bucket))
         );
     }
-    let volume_context = BTreeMap::from_iter(class.takes_any_port.then(|| (ANY_PORT.to_owned(), true.to_string())));
+    let switches =
+        [(ANY_PORT, class.takes_any_port), (TLS, class.requires_tls)].into_iter().filter(|(_, is_on)| *is_on);
+    let volume_context = BTreeMap::from_iter(switches.map(|(name, is_on)| (name.to_owned(), is_on.to_string())));
     Ok(CreatedVolume { volume: Some(Volume { volume_context, content_source: source.cloned(), ..describe(&tree) }) })
 }
 

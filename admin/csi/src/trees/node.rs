@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use admin_api::exports::RevealExport;
-use cli::nfs_host::{self, NfsPort};
+use cli::nfs_host::{self, NfsPort, Transport};
 
 use crate::capability::Usage;
 use crate::cluster::Cluster;
@@ -40,7 +40,8 @@ pub async fn stage(cluster: &Cluster, id: &TreeId, request: &NodeStage) -> Resul
     if let Some(obstacle) = nfs_host::obstacle() {
         return Err(Code::FailedPrecondition.because(obstacle));
     }
-    let port = NfsPort::probe(&cluster.platform, access.nfs.as_deref(), &cluster.access).await?;
+    let transport = Transport::of_export(&access);
+    let port = NfsPort::probe(&cluster.platform, access.nfs.as_deref(), transport, &cluster.access).await?;
     // Root in one pod must not be able to give another pod a device of its machine.
     let mut options = vec!["nodev".to_owned()];
     options.extend(usage.mount.into_iter().flat_map(|mount| mount.flags));
@@ -48,6 +49,7 @@ pub async fn stage(cluster: &Cluster, id: &TreeId, request: &NodeStage) -> Resul
     let mount = move || {
         std::fs::create_dir_all(&place).map_err(failed("make", &place))?;
         port.mount(&access.name, &place, &options).map_err(|error| match error.kind() {
+            _ if let Some(why) = transport.explain(&error) => Code::FailedPrecondition.because(why),
             ErrorKind::NotFound => Code::FailedPrecondition.because(format!(
                 "the export does not admit this node; behind NAT, give the controller --allow and the class {ANY_PORT}"
             )),

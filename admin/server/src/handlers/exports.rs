@@ -43,6 +43,9 @@ impl Handle<api::CreateExport> for AdminCall {
             _ => return Err(ApiError::invalid("give either a volume or a bucket")),
         };
         self.require_level(level::EXPORTS).await?;
+        if request.tls {
+            self.require_level(level::NFS_TLS).await?;
+        }
         planned.row = ExportRow { networks, created_by: self.caller.caller.arn(), ..planned.row };
         let nvme = if request.dry_run || request.chap { self.nvme_ports(&planned).await? } else { None };
         if request.chap && nvme.is_none() {
@@ -55,6 +58,7 @@ impl Handle<api::CreateExport> for AdminCall {
                 export,
                 nvme,
                 nfs,
+                nfs_tls: self.parts.nfs_tls.filter(|_| request.bucket.is_some()),
                 caller_address: self.caller_address(),
                 ..ExportAccess::default()
             });
@@ -113,6 +117,11 @@ impl AdminCall {
         if request.squash.is_some() || request.any_port || !request.path.is_empty() {
             return Err(ApiError::invalid("only the export of a directory has a path, squash or any_port"));
         }
+        if request.tls {
+            return Err(ApiError::invalid(
+                "only the export of a directory has tls; NBD has TLS for its whole port, by --nbd-tls, and NVMe/TCP has none",
+            ));
+        }
         let holder = holder_of(request)?;
         let missing = || volume_error(VolumeError::no_volume(without_snapshot(given)));
         let name = self.stored_name(given).ok_or_else(missing)?;
@@ -169,6 +178,7 @@ impl AdminCall {
             is_read_only,
             holder,
             is_exclusive: request.exclusive,
+            requires_tls: request.tls,
             ..ExportRow::default()
         };
         Ok((bucket.0, ListedExport { row, name: name.to_owned(), path: Some(path.into()), connections: Vec::new() }))
@@ -216,6 +226,7 @@ impl AdminCall {
             nbd: self.parts.nbd.clone().filter(|_| is_volume && !export.row.requires_chap),
             nvme: self.nvme_access(export, &name).await?,
             nfs: self.parts.nfs.clone().filter(|_| !is_volume),
+            nfs_tls: self.parts.nfs_tls.filter(|_| !is_volume),
             caller_address: self.caller_address(),
             name,
         })
@@ -242,6 +253,7 @@ impl AdminCall {
                 Squash::None => api::Squash::None,
             }),
             any_port: directory.is_some_and(|target| target.takes_any_port),
+            tls: row.requires_tls,
             chap: row.requires_chap,
             holder: Some(row.holder.clone()).filter(|holder| !holder.is_empty()),
             exclusive: row.is_exclusive,

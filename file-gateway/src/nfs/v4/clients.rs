@@ -65,8 +65,8 @@ impl Clients {
         asked: &Introduction,
     ) -> Result<Rc<NfsClientRow>> {
         let Introduction { verifier, owner: ref name, is_update } = *asked;
-        let digest =
-            crypto::hash::sha256(&[origin.address.as_bytes(), &[origin.has_privileged_port.into()], name].concat());
+        let flags = u8::from(origin.has_privileged_port) | u8::from(origin.has_tls) << 1;
+        let digest = crypto::hash::sha256(&[origin.address.as_bytes(), &[flags], name].concat());
         let owner = NfsOwner { origin: origin.clone(), digest: digest.into() };
         let stored =
             self.meta.query(ask::NfsClientOf(owner.clone())).await.map_err(|_| Status::DELAY)?.pop().map(Rc::new);

@@ -179,6 +179,7 @@ impl Site {
                 plain_names: PlainNames::Off,
                 node: name.into(),
                 trail: Arc::default(),
+                tls: None,
             };
             file_gateway::nfs::server::serve(listener, own.meta, own.objects, HandleKey::new(&[0; 32]), config, stop)
                 .await;

@@ -68,6 +68,7 @@ impl Execution<'_> {
         match self.server.admission.resolve(self.peer, name).await {
             Ok(handle) => self.put_handle(&handle).await,
             Err(Errno::Io) => Err(Status::DELAY),
+            Err(Errno::Access) => Err(Errno::Access.into()),
             Err(_) => Err(Status::NOENT),
         }
     }
