@@ -14,11 +14,13 @@ from guest import host_packages, machine, prepare
 from harness import free_port, program
 
 MODULES = ["virtio_pci", "virtio_net", "virtio_blk", "crc32c_generic", "ext4", "xfs", "overlay", "loop", "nfsv3", "nfsv4", "nvme_tcp"]
+TLS_MODULES = ["tls", "gcm", "ghash_generic"]
 GATEWAY, SHELL_PORT = "10.0.2.2", 23
 
 needs_host = pytest.mark.skipif(
     not (prepare.is_there() and host_packages.newer_kernel().exists()), reason="needs `make guest clients`"
 )
+needs_tlshd = pytest.mark.skipif(not (prepare.is_there() and host_packages.tls_tools().exists()), reason="needs `make guest clients`")
 
 
 def from_guest(address: str) -> str:
@@ -39,11 +41,15 @@ def install_program(root: pathlib.Path, path: str) -> None:
 class Host(machine.Machine):
     tools = staticmethod(host_packages.tools)
 
-    def __init__(self, folder: pathlib.Path, ports=(), programs=(), files: dict | None = None, has_newer_kernel: bool = False):
-        """`ports` of the guest are reached at `self.forwarded`. `files` are copied into its root directory, by their names there."""
+    def __init__(
+        self, folder: pathlib.Path, ports=(), programs=(), files: dict | None = None, has_newer_kernel: bool = False, has_tls: bool = False
+    ):
+        """`ports` of the guest are reached at `self.forwarded`. `files` are copied into its root directory, by their names there.
+        With `has_tls` it has the newer kernel, and can `start_tlshd`."""
         folder.mkdir(parents=True)
+        self.has_tls = has_tls
         self.forwarded = {port: free_port() for port in (SHELL_PORT, *ports)}
-        self.kernel_root = host_packages.newer_kernel() if has_newer_kernel else prepare.system()
+        self.kernel_root = host_packages.newer_kernel() if has_newer_kernel or has_tls else prepare.system()
         self.image = folder / "root.img"
         self.write_root(folder / "root", [program(), str(prepare.image() / "worker"), *programs], files or {})
         self.write_initramfs(folder / "initramfs")
@@ -72,6 +78,8 @@ class Host(machine.Machine):
         (root / "etc/nvme").mkdir(exist_ok=True)
         (root / "etc/nvme/hostid").write_text(f"{identity}\n")
         (root / "etc/nvme/hostnqn").write_text(f"nqn.2014-08.org.nvmexpress:uuid:{identity}\n")
+        if self.has_tls:
+            subprocess.run(["cp", "-a", host_packages.tls_tools(), root / "tlshd"], check=True)
         for path in programs:
             install_program(root, path)
         for name, path in files.items():
@@ -86,7 +94,7 @@ class Host(machine.Machine):
         cpio.add("dev/console", 0o020600, device=(5, 1))
         cpio.file("init", prepare.HERE / "init-host")
         cpio.file("bin/busybox", prepare.system() / "bin/busybox")
-        for index, module in enumerate(prepare.module_order(self.kernel_root, MODULES)):
+        for index, module in enumerate(prepare.module_order(self.kernel_root, MODULES + TLS_MODULES * self.has_tls)):
             cpio.file(f"modules/{index:02}-{module.name}", module)
         target.write_bytes(cpio.end())
 
@@ -129,6 +137,26 @@ class Host(machine.Machine):
     def spawn(self, name: str, command: str) -> None:
         """Starts a command that goes on; /tmp/NAME.log has its output and /tmp/NAME.pid its process id."""
         self.run(f"setsid {command} >>/tmp/{name}.log 2>&1 & echo $! >/tmp/{name}.pid")
+
+    def start_tlshd(self, authority: pathlib.Path, identity: pathlib.Path | None = None) -> None:
+        """Starts the daemon that shakes hands for the kernel, in place of a running one. It shows IDENTITY.pem with IDENTITY.key."""
+        self.stop_tlshd()
+        files = {"truststore": authority}
+        if identity:
+            files |= {"certificate": identity.with_suffix(".pem"), "private_key": identity.with_suffix(".key")}
+        for name, path in files.items():
+            self.write(f"/etc/tlshd/{name}", path.read_text())
+        self.write("/etc/tlshd.conf", "\n".join(["[authenticate.client]", *(f"x509.{name}=/etc/tlshd/{name}" for name in files)]))
+        self.run("chmod 644 /etc/tlshd/*; [ ! -e /etc/tlshd/private_key ] || chmod 600 /etc/tlshd/private_key")
+        # It is of a newer Debian, so it needs its own C library.
+        libraries = "/tlshd/usr/lib/x86_64-linux-gnu"
+        self.spawn("tlshd", f"{libraries}/ld-linux-x86-64.so.2 --library-path {libraries} /tlshd/usr/sbin/tlshd -s")
+        # The columns of a netlink socket are its address, family, port and groups; 16 is the generic family.
+        listens = "awk '$2 == 16 && $4 != \"00000000\" { found = 1 } END { exit !found }' /proc/net/netlink"
+        self.run(f"until {listens}; do kill -0 $(cat /tmp/tlshd.pid) || {{ cat /tmp/tlshd.log; exit 1; }}; sleep 0.1; done")
+
+    def stop_tlshd(self) -> None:
+        self.run("[ -e /tmp/tlshd.pid ] || exit 0; pid=$(cat /tmp/tlshd.pid); rm /tmp/tlshd.pid; kill -9 $pid; while [ -e /proc/$pid/fd/0 ]; do sleep 0.1; done")
 
     def sign_in(self, admin: str, credentials: pathlib.Path) -> None:
         self.write("/root/credentials", credentials.read_text())

@@ -1,5 +1,5 @@
 """What the guest of host.py needs beside that of prepare.py: Debian's tools of a container host, and the kernel of its backports, which
-has DH-HMAC-CHAP. `make clients` runs it; the second time it does nothing."""
+has DH-HMAC-CHAP and NFS over TLS, with the `tlshd` of Debian 13. `make clients` runs it; the second time it does nothing."""
 
 import fcntl
 import lzma
@@ -15,6 +15,7 @@ from guest import prepare
 PACKAGES = ["containerd", "runc", "socat", "nvme-cli", "mount", "util-linux", "e2fsprogs", "xfsprogs"]
 # For a guest that works with files instead.
 FILE_PACKAGES = ["nfs-common", "netbase", "mount", "util-linux", "git", "sqlite3", "attr", "tar", "coreutils", "libgcc-s1"]
+TLS_PACKAGES = ["ktls-utils"]
 
 
 def tools() -> pathlib.Path:
@@ -29,8 +30,12 @@ def newer_kernel() -> pathlib.Path:
     return prepare.HOME / "kernel-backports"
 
 
-def fill_tools(root: pathlib.Path, packages: list[str] = PACKAGES) -> None:
-    apt, options = prepare.own_apt("bookworm")
+def tls_tools() -> pathlib.Path:
+    return prepare.HOME / f"tls-{prepare.key(TLS_PACKAGES)}"
+
+
+def fill_tools(root: pathlib.Path, packages: list[str] = PACKAGES, suite: str = "bookworm") -> None:
+    apt, options = prepare.own_apt(suite)
     prepare.tell("apt-get", *options, "-q", "-y", "--download-only", "install", *packages)
     prepare.unpack(apt, root)
 
@@ -53,7 +58,13 @@ def fill_kernel(root: pathlib.Path) -> None:
 def make() -> None:
     with open(prepare.HOME / "lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        for target, fill in ((tools(), fill_tools), (file_tools(), lambda root: fill_tools(root, FILE_PACKAGES)), (newer_kernel(), fill_kernel)):
+        fills = {
+            tools(): fill_tools,
+            file_tools(): lambda root: fill_tools(root, FILE_PACKAGES),
+            newer_kernel(): fill_kernel,
+            tls_tools(): lambda root: fill_tools(root, TLS_PACKAGES, "trixie"),
+        }
+        for target, fill in fills.items():
             if not target.exists():
                 print(f"guest: making {target}", flush=True)
                 part = prepare.HOME / "part"
