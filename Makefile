@@ -459,6 +459,7 @@ clients: setup venv
 	    'kubernetes-server=1.34' 'kubernetes-node=1.34' kubernetes-helm etcd nomad
 	fi
 	"$(PYTHON)" tests/guest/host_packages.py
+	"$(PYTHON)" tests/guest/disk_packages.py
 
 # 64 MB from Debian's mirror the first time, below ~/.cache/bixi-guest (or $BIXI_GUEST).
 guest:

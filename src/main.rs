@@ -2,6 +2,7 @@
 //!
 //! - `commands`: the command line, one folder or file for each noun;
 //! - `dev`, `server`: the commands that are servers;
+//! - `protection_flags`, `key_command`: the flags for encrypted disks and for the service that wraps the root key;
 //! - `config`: the configuration file;
 //! - `host`: how a mount, an attached volume or a backup reaches the cluster with a certificate of its own.
 //!
@@ -15,6 +16,8 @@ mod server;
 mod config;
 
 mod host;
+mod key_command;
+mod protection_flags;
 
 use std::io::Write;
 

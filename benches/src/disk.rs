@@ -249,6 +249,7 @@ async fn calls(platform: &Platform) -> Result<Vec<Figure>, BenchDiskError> {
         secret,
         tls: None,
         incarnation: Default::default(),
+        revocations: Default::default(),
         budget: Budget::new(64 * MIB),
         slow: CALL_TIMEOUT,
         look_again: LOOK_AGAIN,

@@ -15,6 +15,8 @@ pub mod stores;
 
 pub mod certificates;
 
+pub mod transit;
+
 pub mod directories;
 
 pub mod port;

@@ -29,6 +29,7 @@ pub fn internal(peers: &Peers, budget_bytes: usize) -> ServerConfig {
         secret: peers.secret(),
         tls: peers.tls().cloned(),
         incarnation: peers.incarnation().clone(),
+        revocations: peers.revocations().clone(),
         budget: Budget::new(budget_bytes),
         slow: Duration::from_secs(1),
         look_again: LOOK_AGAIN,

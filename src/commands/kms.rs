@@ -1,4 +1,6 @@
-//! `bixi kms create|list|disable|enable|rotate|delete|rotate-root-key`.
+//! `bixi kms create|list|disable|enable|rotate|delete|rotate-root-key|export-root-key|key-service-policy`.
+
+mod export;
 
 use admin_api::kms::{ChangeKmsKey, KmsKey, KmsKeyAction, ListKmsKeys, RotateRootKey};
 use clap::{Args, Subcommand};
@@ -6,6 +8,7 @@ use cli::clients::admin::Admin;
 use cli::failure::Failure;
 use cli::flags::{ChangeArgs, Output, ReadArgs};
 use cli::output::{end_dry_run, print_bytes, print_json, print_result, print_would, table};
+use node::transit::TransitKey;
 use platform::Platform;
 use serde_json::json;
 
@@ -33,6 +36,14 @@ pub enum KmsCommand {
     },
     /// Replace the root encryption key on all nodes, and wrap the keys of volumes and objects by the new one
     RotateRootKey(ChangeArgs),
+    /// On a node: print the root encryption keys in plain, the one in use first, to be kept in a safe
+    ExportRootKey(export::ExportArgs),
+    /// Print the policy that Vault or OpenBao must give to the token of --key-service
+    KeyServicePolicy {
+        /// The value of --key-service
+        #[arg(value_name = "URL", env = "BIXI_KEY_SERVICE", hide_env_values = true)]
+        url: String,
+    },
 }
 
 /// A command that changes one key.
@@ -48,6 +59,10 @@ pub async fn run(platform: Platform, command: KmsCommand) -> Result<(), Failure>
     let (key, action, state) = match command {
         KmsCommand::List(args) => return list(&platform, &args).await,
         KmsCommand::RotateRootKey(change) => return rotate_root_key(&platform, &change).await,
+        KmsCommand::ExportRootKey(args) => return export::run(&platform, &args).await,
+        KmsCommand::KeyServicePolicy { url } => {
+            return print_bytes(TransitKey::parse(&url).map_err(Failure::usage)?.policy().as_bytes());
+        }
         KmsCommand::Create(key) => (key, KmsKeyAction::Create, "created"),
         KmsCommand::Disable(key) => (key, KmsKeyAction::Disable, "disabled"),
         KmsCommand::Enable(key) => (key, KmsKeyAction::Enable, "enabled"),

@@ -19,6 +19,7 @@ mod damage;
 mod debug;
 mod disk;
 mod doctor;
+mod encryption;
 mod event_target;
 mod export;
 mod fs;
@@ -108,6 +109,8 @@ pub enum Command {
     Dev(DevArgs),
     /// Show whether the cluster is safe, fast and how full
     Status(StatusArgs),
+    /// Show what is encrypted, and who holds the keys
+    Encryption(ReadArgs),
     /// Show the status and the disks, and keep them up to date
     Top(TopArgs),
     /// Examine this machine and its server, running or not, and name causes and remedies; exits with 1 if it finds any
@@ -291,6 +294,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Durability(args) => with_platform(|platform| cluster::durability::run(platform, args)),
         Command::SafeToRemove(args) => with_platform(|platform| disk::safety::run(platform, args)),
         Command::Status(args) => with_platform(|platform| status::run(platform, args)),
+        Command::Encryption(args) => with_platform(|platform| encryption::run(platform, args)),
         Command::Top(args) => with_platform(|platform| status::top::run(platform, args)),
         Command::Doctor(args) => with_platform(|platform| doctor::run(platform, *args)),
         Command::Fsck(args) => with_platform(|platform| fsck::run(platform, args)),

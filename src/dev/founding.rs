@@ -7,6 +7,7 @@ use std::path::Path;
 use node::NodeError;
 use node::directories::bootstrap::{self, default_redundancy};
 use node::directories::identity::{self, Members};
+use node::directories::key_source::KeySource;
 use node::directories::root_key;
 use platform::Platform;
 use types::redundancy::Redundancy;
@@ -121,7 +122,7 @@ pub async fn found(
         });
     }
     let replicas = metas as usize;
-    root_key::found(platform, &data_dirs[..replicas], None).await?;
+    root_key::found(platform, &data_dirs[..replicas], &KeySource::Directories).await?;
     let founders =
         bootstrap::found(platform, &mut data_dirs, replicas, |index, _| processes[index].listen.clone()).await?;
     let members = Members::of(&founders);

@@ -15,8 +15,10 @@ use clap::Parser;
 use cli::failure::Failure;
 use client::meta::MetaClient;
 use client::object::Objects;
+use node::directories::bootstrap;
 use node::directories::identity::{self, Members};
-use node::directories::{bootstrap, root_key};
+use node::directories::key_source::KeySource;
+use node::directories::key_store::KeyStore;
 use node::gateways::cold_data::ColdService;
 use node::gateways::credentials::CredentialsFiles;
 use node::gateways::drill_port::DrillPort;
@@ -57,6 +59,7 @@ async fn process(platform: Platform, spec: &Path) -> Result<(), NodeError> {
     };
     let security = tls::load(&platform, &data_dir.disk, own.cluster).await?;
     let peers = Peers::secured(platform.clone(), own.cluster, own.cluster_secret.to_vec(), Some(security));
+    peers.revocations().enforce();
     let founders = Members { version: 1, founders: config.metas.clone() }.founders();
     let addresses: Vec<String> = founders.values().cloned().collect();
     let meta = MetaClient::new(peers, &config.name, addresses);
@@ -65,12 +68,15 @@ async fn process(platform: Platform, spec: &Path) -> Result<(), NodeError> {
     let process = RoleProcess { meta: meta.clone(), data_dir: data_dir.clone(), address, call_bytes };
     match config.role {
         Role::Meta => {
-            let keyring = root_key::load(&platform, std::slice::from_ref(&data_dir), None, false).await?;
+            let keys =
+                KeyStore::load(&platform, std::slice::from_ref(&data_dir), &KeySource::Directories, false).await?;
             // The processes of `bixi dev` inherit this setting through the environment.
             let lifecycle =
                 LifecycleArgs::try_parse_from(["bixi"]).map_err(|error| NodeError::new(error.to_string()))?;
             let settings = crate::server::state::replica_settings(lifecycle.lifecycle_day_seconds);
-            let replica = process.start_replica(founders, keyring, settings).await?;
+            let replica = process.start_replica(founders, keys.keyring().clone(), settings).await?;
+            // The answers bring the list of revoked hosts.
+            platform.spawn_worker(Heartbeat::without_disks(meta.clone()));
             let parts = ServerParts { address: config.listen.clone(), ..ServerParts::default() };
             platform.spawn_worker(Reporter::of_server(&meta, parts));
             platform::signal::wait_for_stop().await;
@@ -161,6 +167,7 @@ async fn serve_gateways(
         stores: ChunkService::default(),
         node_service: None,
         root_keys: None,
+        surface: Default::default(),
         credentials,
         mounts: MountIssuer::Dev {
             cluster: certificates::directory(platform, &config.dir.join(".."))?,
@@ -185,6 +192,7 @@ async fn serve_gateways(
         nbd,
         nvme: None,
         nfs: None,
+        nfs_tls: None,
         has_plain_names: true,
         is_private: false,
         metrics_token: None,

@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use clap::{Args, Parser, ValueEnum};
 use cli::output::log::LogFormat;
 
+use crate::protection_flags::{DiskEncryptionArgs, KeyServiceArgs};
+
 /// `bixi server DIR [DIR...]`.
 #[derive(Args, Clone, Debug)]
 pub struct ServerArgs {
@@ -95,6 +97,10 @@ pub struct ServerArgs {
     /// start creates the cluster). By default the key is stored in the data directories
     #[arg(long, value_name = "FILE", env = "BIXI_ROOT_KEY")]
     pub root_key: Option<PathBuf>,
+    #[command(flatten)]
+    pub key_service: KeyServiceArgs,
+    #[command(flatten)]
+    pub disk_encryption: DiskEncryptionArgs,
     /// Keep cold data that was read from a remote in this directory, best on an SSD; off by default
     #[arg(long, value_name = "DIR", env = "BIXI_CACHE_DIR", requires = "cache_size")]
     pub cache_dir: Option<PathBuf>,

@@ -62,7 +62,15 @@ pub async fn become_node(platform: &Platform, settings: &Settings) -> Result<(),
         platform,
         settings,
         admin: Admin::with_credentials(platform, &access, credentials)?,
-        options: NodeOptions { name: args.name.clone(), internal, zone, rack, state_dir: node.state_dir.clone() },
+        options: NodeOptions {
+            name: args.name.clone(),
+            internal,
+            zone,
+            rack,
+            state_dir: node.state_dir.clone(),
+            disk_policy: node.disk_policy.clone(),
+            key_source: node.key_source.clone(),
+        },
     };
     candidate.join_or_found().await
 }

@@ -1,14 +1,18 @@
 //! The first stage of startup: merges and checks the settings, and binds the ports. No directory is touched yet.
 
 use std::collections::BTreeMap;
-use std::path::{Component, Path, PathBuf};
+use std::ffi::OsString;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use admin_server::listener::starting;
 use cli::failure::Failure;
 use node::NodeError;
+use node::directories::bootstrap::check_encryption;
+use node::directories::encryption::resolved;
 use node::directories::state_dir::StateDir;
 use node::gateways::event_sink::SinkSettings;
+use node::membership::protection::ServerSurface;
 use node::membership::supervisor::ReplicaSettings;
 use node::port::listen;
 use node::resources::memory;
@@ -39,6 +43,7 @@ pub struct Settings {
     /// The root user's key and `--bucket`.
     pub provision: Provision,
     pub notify: BTreeMap<String, SinkSettings>,
+    pub surface: ServerSurface,
     /// What is wrong and does not keep the server from starting. It is logged once there is a log.
     pub warnings: Vec<String>,
 }
@@ -74,6 +79,11 @@ impl Settings {
             let authorities = issuer.ca_file.as_deref().map(config::machine::read_authorities).transpose();
             issuer.tls = authorities.map_err(|why| Failure::usage(format!("ca_file of [s3.issuers.{name}]: {why}")))?;
         }
+        let key_source = args.key_service.source(args.root_key.as_deref())?;
+        let disk_policy = args.disk_encryption.policy();
+        let surface = super::surface::of(&args, &s3);
+        // The files of events are made next.
+        surface.directories.iter().try_for_each(|(_, dir)| disk_policy.check_blocking(dir))?;
         let notify = notify::load(&args.notify, &mut s3)?;
         let node = NodeConfig {
             dirs: args.dirs.clone(),
@@ -83,7 +93,8 @@ impl Settings {
             rack: args.rack.clone(),
             state_dir: state_dir(&args.dirs),
             contacts: args.contact.clone(),
-            root_key_file: args.root_key.clone(),
+            key_source,
+            disk_policy,
             redundancy,
             stores: StoreSettings::new(args.scrub_days)?,
             replicas: ReplicaSettings {
@@ -92,8 +103,21 @@ impl Settings {
             },
             call_bytes: memory::shares().calls,
         };
-        Ok(Settings { cache: cache_config(&args)?, args, notify, s3, node, trash_keep, provision, warnings })
+        Ok(Settings { cache: cache_config(&args)?, args, notify, s3, node, trash_keep, provision, surface, warnings })
     }
+}
+
+/// Refuses data directories that do not meet the demand for encryption. It comes before [`Settings::load`], so that a start
+/// which is refused writes nothing anywhere.
+pub fn check_disks(args: &ServerArgs) -> Result<(), Failure> {
+    let policy = args.disk_encryption.policy();
+    if policy.is_required {
+        let dirs = merged(args.clone())?.0.dirs;
+        platform::run(async move |platform| {
+            check_encryption(&platform, &dirs, state_dir(&dirs).as_ref(), &policy).await
+        })?;
+    }
+    Ok(())
 }
 
 fn cache_config(args: &ServerArgs) -> Result<Option<CacheConfig>, Failure> {
@@ -105,22 +129,15 @@ fn cache_config(args: &ServerArgs) -> Result<Option<CacheConfig>, Failure> {
     Ok(Some(CacheConfig { dir, size, index_bytes: memory::shares().cold_index }))
 }
 
-/// Where a directory lies, or will lie once it is made, without symbolic links and `..`.
-fn resolved(path: &Path) -> PathBuf {
-    let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-    absolute.components().fold(PathBuf::new(), |mut above, name| {
-        match name {
-            Component::ParentDir => _ = above.pop(),
-            _ => above.push(name),
-        }
-        above.canonicalize().unwrap_or(above)
-    })
-}
-
 /// Returns the node's state directory. It is below the directory that systemd gives the service, or else below the
 /// user's XDG state directory.
 pub fn state_dir(dirs: &[PathBuf]) -> Option<StateDir> {
-    let variable = |name| std::env::split_paths(&std::env::var_os(name)?).next().filter(|path| path.is_absolute());
+    state_dir_in(dirs, &|name| std::env::var_os(name))
+}
+
+/// As [`state_dir`], for a process with this environment.
+pub fn state_dir_in(dirs: &[PathBuf], environment: &dyn Fn(&str) -> Option<OsString>) -> Option<StateDir> {
+    let variable = |name| std::env::split_paths(&environment(name)?).next().filter(|path| path.is_absolute());
     let of_user =
         || Some(variable("XDG_STATE_HOME").or_else(|| Some(variable("HOME")?.join(".local/state")))?.join("bixi"));
     match variable("STATE_DIRECTORY") {

@@ -34,6 +34,7 @@ pub mod provisioned_trees;
 pub mod remotes;
 pub mod replication;
 pub mod rights;
+pub mod secrets;
 pub mod sign_in;
 pub mod sites;
 pub mod space;

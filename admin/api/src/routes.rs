@@ -12,7 +12,8 @@ use crate::{
     usage,
 };
 use crate::{
-    bucket_snapshots, buckets, cluster, disks, encryption, event_targets, keys, kms, process, sign_in, sites, space, status,
+    bucket_snapshots, buckets, cluster, disks, encryption, event_targets, keys, kms, process, secrets, sign_in, sites,
+    space, status,
 };
 use crate::{
     exports, ledger, provisioned_trees, tree_mounts, tree_paths, trees, volume_claims, volume_data, volume_groups,
@@ -207,6 +208,8 @@ routes! {
     Root POST "/v1/keys" keys::CreateKey => 201 keys::CreatedKey;
     /// Delete an access key, unless it is the last root key.
     Root DELETE "/v1/keys/{access_key}" keys::DeleteKey => 204 NoContent;
+    /// Shut out the hosts of an access key, and delete the key.
+    Root POST "/v1/keys/revoke-hosts" secrets::RevokeHosts => 200 secrets::RevokedHosts;
 
     /// List this server's audit records.
     Root POST "/v1/audit" audit::ListAudit => 200 audit::AuditPage;
@@ -330,6 +333,12 @@ routes! {
     Root POST "/v1/cluster/redundancy" cluster::SetRedundancy => 200 cluster::ClusterRedundancy;
     /// Rotate the certificate authority.
     Root POST "/v1/cluster/authority" cluster::RotateAuthority => 200 cluster::RotatedAuthority;
+    /// Replace all secrets that a node holds.
+    Root POST "/v1/cluster/secrets" secrets::RotateSecrets => 200 secrets::RotatedSecrets;
+    /// List the secrets in use that are older than the last rotation.
+    Root GET "/v1/cluster/secrets/exposed" secrets::ListExposedSecrets => 200 secrets::ExposedSecrets;
+    /// Accept those secrets.
+    Root POST "/v1/cluster/secrets/exposed" secrets::AcceptExposedSecrets => 200 secrets::ExposedSecrets;
     /// Finalize an upgrade.
     Root POST "/v1/cluster/finalize" cluster::Finalize => 200 cluster::Finalized;
 

@@ -24,7 +24,7 @@ impl Accounts {
             return Ok(values);
         }
         for row in self.0.meta.query(ask::OperatorSettings(AskOperatorSettings { kind: kind.into() })).await? {
-            let opened = self.open_secret(&seal_context(kind, &row.name), &row.sealed_value).await?;
+            let opened = self.open_secret(&kind.seal_context(&row.name), &row.sealed_value).await?;
             let opened =
                 opened.ok_or_else(|| ObjectError::Damaged(format!("the setting {} cannot be opened", row.name)))?;
             values.insert(row.name, opened.text);
@@ -39,7 +39,7 @@ impl Accounts {
         name: &str,
         value: &str,
     ) -> Result<(), ObjectError> {
-        self.store_sealed(kind, name, self.sealer().await?.seal(&seal_context(kind, name), value.as_bytes())).await
+        self.store_sealed(kind, name, self.sealer().await?.seal(&kind.seal_context(name), value.as_bytes())).await
     }
 
     #[boxed(?Send)]
@@ -53,9 +53,4 @@ impl Accounts {
         self.0.meta.command(Partition(0), Body::PutOperatorSetting(setting)).await?;
         Ok(())
     }
-}
-
-/// No access key id has a line feed, so a setting cannot be taken for a secret key.
-fn seal_context(kind: OperatorSettingKind, name: &str) -> String {
-    format!("setting {}\n{name}", kind as u8)
 }

@@ -1,11 +1,14 @@
 //! Seals and opens secret keys and session tokens, so that every gateway of the cluster can open them and no host can.
+//!
+//! Every key that the cluster has had opens a stored secret, so a rotation can lose none. What a client presents must also pass
+//! [`Accounts::trusted_until_ms`], because a thief can seal anything with an older key.
 
 use std::rc::Rc;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use crypto::seal::NONCE_LEN;
-use crypto::sealing_key::SealingKey;
+use crypto::sealing_key::{SealedBy, SealingKey, SealingKeys};
 use crypto::secret::Secret;
 use platform::Platform;
 use platform::clock::Instant;
@@ -17,25 +20,23 @@ use types::ids::Partition;
 use super::Accounts;
 use crate::error::ObjectError;
 
-/// How long the check of session tokens may rely on a cached finding that the cluster is below the feature level of the
-/// random sealing key.
-const LEVEL_CACHED: Duration = Duration::from_secs(5);
+/// How long a gateway may go on sealing and trusting by the keys that it has read. A rotation waits for this time.
+pub const KEYS_CACHED: Duration = Duration::from_secs(2);
 
 /// The cluster's sealing keys, as they were at one moment.
 pub struct Sealer {
     platform: Platform,
-    derived: SealingKey,
-    /// `None` below feature level 18, and until the metadata was asked.
-    random: Option<SealingKey>,
+    /// Only the derived key below feature level 18, and until the metadata was asked.
+    keys: SealingKeys,
     old_tokens_end_ms: u64,
+    /// When the query for them began.
     read_at: Option<Instant>,
 }
 
 /// A secret that was opened.
 pub struct Unsealed {
     pub text: Secret<String>,
-    /// Whether the secret was sealed with the old, derived key, which hosts know too.
-    pub has_old_key: bool,
+    pub sealed_by: SealedBy,
 }
 
 impl Sealer {
@@ -43,49 +44,45 @@ impl Sealer {
     pub fn seal(&self, context: &str, secret: &[u8]) -> Vec<u8> {
         let mut nonce = [0; NONCE_LEN];
         self.platform.random().fill(&mut nonce);
-        self.random.as_ref().unwrap_or(&self.derived).seal(nonce, context, secret)
+        self.keys.newest().seal(nonce, context, secret)
     }
 
-    /// A key for another purpose that no host can compute; `None` while there is no random key.
-    pub fn derive(&self, purpose: &str) -> Option<Secret<[u8; 32]>> {
-        self.random.as_ref().map(|key| key.derive(purpose))
+    pub fn keys(&self) -> &SealingKeys {
+        &self.keys
     }
 
     fn open(&self, context: &str, sealed: &[u8]) -> Option<Unsealed> {
-        let by_random = self.random.as_ref().and_then(|key| key.open(context, sealed));
-        let has_old_key = by_random.is_none();
-        let opened = by_random.or_else(|| self.derived.open(context, sealed))?;
-        Some(Unsealed { text: Secret::new(String::from_utf8(opened.expose().clone()).ok()?), has_old_key })
+        let (sealed_by, opened) = self.keys.open(context, sealed)?;
+        Some(Unsealed { text: Secret::new(String::from_utf8(opened.expose().clone()).ok()?), sealed_by })
+    }
+
+    fn is_recent(&self) -> bool {
+        self.read_at.is_some_and(|at| self.platform.clock().now().saturating_since(at) < KEYS_CACHED)
     }
 }
 
 impl Accounts {
-    /// The keys that are in force. Once there is a random key it never changes, and the metadata is not asked again.
+    /// The keys that are in force.
     #[boxed(?Send)]
     pub async fn sealer(&self) -> Result<Rc<Sealer>, ObjectError> {
         let known = self.last_sealer();
-        if known.random.is_some() {
-            return Ok(known);
+        if known.is_recent() && known.keys.seals_by() != SealedBy::Derived {
+            Ok(known)
+        } else {
+            self.read_sealer().await
         }
-        let read_at = Some(self.0.meta.platform().clock().now());
-        let mut sealer = Sealer { read_at, old_tokens_end_ms: u64::MAX, ..self.unread_sealer() };
-        if self.0.level.has(level::TENANTS).await? {
-            let row = self.sealing_row(&sealer.derived).await?;
-            let damaged = || ObjectError::Damaged("the sealing key cannot be opened".into());
-            sealer.random = Some(sealer.derived.unwrap_key(&row.wrapped_key).ok_or_else(damaged)?);
-            sealer.old_tokens_end_ms = row.old_tokens_end_ms();
-        }
-        // Another task may have learnt of the random key meanwhile.
-        if self.last_sealer().random.is_none() {
-            self.0.sealer.replace(Some(Rc::new(sealer)));
-        }
-        Ok(self.last_sealer())
     }
 
     /// The sealing keys as they were last read. Use this only for work that must succeed without a leader and grants no
     /// access by itself.
     pub fn last_sealer(&self) -> Rc<Sealer> {
-        Rc::clone(self.0.sealer.borrow_mut().get_or_insert_with(|| Rc::new(self.unread_sealer())))
+        let unread = || Sealer {
+            platform: self.0.meta.platform().clone(),
+            keys: SealingKeys::derived_from(&self.0.meta.peers().secret()),
+            old_tokens_end_ms: 0,
+            read_at: None,
+        };
+        Rc::clone(self.0.sealer.borrow_mut().get_or_insert_with(|| Rc::new(unread())))
     }
 
     /// Decrypts a secret that the [`Sealer`] of any gateway has sealed. Returns `None` if no key of the cluster opens
@@ -93,40 +90,64 @@ impl Accounts {
     #[boxed(?Send)]
     pub async fn open_secret(&self, context: &str, sealed: &[u8]) -> Result<Option<Unsealed>, ObjectError> {
         match self.last_sealer().open(context, sealed) {
-            None => Ok(self.sealer().await?.open(context, sealed)),
+            None => Ok(self.read_sealer().await?.open(context, sealed)),
             opened => Ok(opened),
         }
     }
 
-    /// The time at which session tokens sealed with the derived key expire, regardless of their own expiry time.
-    /// Milliseconds since 1970.
+    /// The time at which session tokens that this key has sealed expire, regardless of their own expiry time. Milliseconds
+    /// since 1970.
     #[boxed(?Send)]
-    pub async fn old_tokens_end_ms(&self) -> Result<u64, ObjectError> {
+    pub async fn trusted_until_ms(&self, sealed_by: SealedBy) -> Result<u64, ObjectError> {
         let known = self.last_sealer();
-        let now = self.0.meta.platform().clock().now();
-        let is_recent = known.read_at.is_some_and(|at| now.saturating_since(at) < LEVEL_CACHED);
-        Ok(if is_recent { known } else { self.sealer().await? }.old_tokens_end_ms)
+        let sealer = if known.is_recent() { known } else { self.read_sealer().await? };
+        Ok(match (sealed_by, sealer.keys.seals_by()) {
+            (used, newest) if used == newest => u64::MAX,
+            (SealedBy::Derived, SealedBy::Generation(0)) => sealer.old_tokens_end_ms,
+            _ => 0,
+        })
     }
 
-    fn unread_sealer(&self) -> Sealer {
-        Sealer {
-            platform: self.0.meta.platform().clone(),
-            derived: SealingKey::derived_from(&self.0.meta.peers().secret()),
-            random: None,
-            old_tokens_end_ms: 0,
-            read_at: None,
+    /// Reads the keys anew.
+    #[boxed(?Send)]
+    pub async fn read_sealer(&self) -> Result<Rc<Sealer>, ObjectError> {
+        let peers = self.0.meta.peers();
+        let platform = self.0.meta.platform().clone();
+        let read_at = Some(platform.clock().now());
+        let mut sealer =
+            Sealer { platform, keys: SealingKeys::derived_from(&peers.secret()), old_tokens_end_ms: 0, read_at };
+        if self.0.level.has(level::TENANTS).await? {
+            let row = self.sealing_row().await?;
+            sealer.keys = peers.sealing_keys(&row).ok_or_else(|| cannot_open(&row))?;
+            sealer.old_tokens_end_ms = row.old_tokens_end_ms();
         }
+        // Another task may have learnt of a newer key meanwhile.
+        if sealer.keys.seals_by() >= self.last_sealer().keys.seals_by() {
+            self.0.sealer.replace(Some(Rc::new(sealer)));
+        }
+        Ok(self.last_sealer())
     }
 
     /// Reads the row of the random sealing key, and generates the key if there is none yet. If gateways race, the first
     /// one wins.
-    async fn sealing_row(&self, derived: &SealingKey) -> Result<SealingRow, ObjectError> {
+    async fn sealing_row(&self) -> Result<SealingRow, ObjectError> {
         let meta = &self.0.meta;
         if let Some(row) = meta.query(ask::SealingKey).await?.filter(|row| !row.wrapped_key.is_empty()) {
             return Ok(row);
         }
+        let derived = SealingKey::derived_from(&meta.peers().secret());
         let wrapped_key = derived.wrap_new(|bytes| meta.platform().random().fill(bytes));
         meta.command(Partition(0), Body::CreateSealingKey(CreateSealingKey { wrapped_key })).await?;
         Ok(meta.query(ask::SealingKey).await?.unwrap_or_default())
     }
+}
+
+fn cannot_open(row: &SealingRow) -> ObjectError {
+    ObjectError::Damaged(match row.generation {
+        0 => "the sealing key cannot be opened".to_owned(),
+        generation => format!(
+            "the sealing key cannot be opened without node secret {generation}; copy node-secrets.json from another node into a \
+             directory of this one, and restart it"
+        ),
+    })
 }

@@ -1,6 +1,7 @@
 //! Exports: their rows, their secret names, and who uses them.
 //!
-//! The secret in a name is a MAC of the id under the sealing key. Nothing secret is stored, and a wrong name costs no query.
+//! The secret in a name is a MAC of the id under the sealing key of the export's generation. Nothing secret is stored, and a
+//! wrong name costs no query of its own.
 
 pub mod connections;
 
@@ -19,6 +20,7 @@ use proto::{ask, level};
 use types::export::{parse_id, public_part, wire_name};
 
 use crate::accounts::Accounts;
+use crate::accounts::sealing::Sealer;
 use crate::error::ObjectError;
 use crate::level::KnownLevel;
 use crate::lookups::ChangeCount;
@@ -50,8 +52,13 @@ impl ExportClient {
     /// The key for `purpose` of this export, which only gateways have. `None` below the feature level of exports.
     #[boxed(?Send)]
     pub async fn key(&self, export: &ExportRow, purpose: &str) -> Result<Option<Secret<[u8; 32]>>, ObjectError> {
-        let _ = export;
-        Ok(self.possible_keys(purpose).await?.pop())
+        let derive =
+            |sealer: Rc<Sealer>| Some(sealer.keys().generations().get(&export.sealing_generation)?.derive(purpose));
+        match derive(self.accounts.last_sealer()) {
+            _ if !self.level.has(level::EXPORTS).await? => Ok(None),
+            None => Ok(derive(self.accounts.read_sealer().await?)),
+            key => Ok(key),
+        }
     }
 
     /// The keys that [`ExportClient::key`] returns for any export. A secret that none of them has made is refused without a query.
@@ -60,7 +67,7 @@ impl ExportClient {
         if !self.level.has(level::EXPORTS).await? {
             return Ok(Vec::new());
         }
-        Ok(Vec::from_iter(self.accounts.sealer().await?.derive(purpose)))
+        Ok(self.accounts.sealer().await?.keys().generations().values().map(|key| key.derive(purpose)).collect())
     }
 
     /// The name by which a client asks for an export. It is secret.

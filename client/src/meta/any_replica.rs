@@ -122,6 +122,7 @@ mod tests {
                 secret: b"secret".to_vec(),
                 tls: None,
                 incarnation: Default::default(),
+                revocations: Default::default(),
                 budget: rpc::budget::Budget::new(1 << 20),
                 slow: CALL_TIMEOUT,
                 look_again: CALL_TIMEOUT,

@@ -156,12 +156,18 @@ impl MetaClient {
             sessions,
             node: self.0.name.clone(),
             known_level: proto::level::CURRENT,
+            revocations: self.0.peers.revocations().known(),
             ..beat
         }));
         let Answer::HeartbeatAck(mut ack) = self.ask(self.0.peers.new_request(), &beat).await?.answer else {
             return Err(unexpected_answer());
         };
         self.0.trust.set((ack.trust, self.platform().clock().now()));
+        // Below that level no host can be revoked, and an older leader sends no list.
+        let is_too_low = ack.level < proto::level::REVOKED_HOSTS;
+        if let Some(list) = ack.revoked_hosts.take().or_else(|| is_too_low.then(Box::default)) {
+            self.0.peers.revocations().adopt(self.0.peers.cluster(), &list);
+        }
         self.0.advice.set(ack.advice);
         self.hear_level(ack.level);
         if !ack.admin_addresses.is_empty() {

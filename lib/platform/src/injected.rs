@@ -299,6 +299,18 @@ mistakes! {
     ReadOfTwoViews = "read-of-two-views",
     /// A replica answers a query from its database, without the write buffer.
     ReplicaReadSkipsBuffer = "replica-read-skips-buffer",
+    /// A wrapped root key is stored without being unwrapped and compared.
+    WrappedKeyNotCompared = "wrapped-key-not-compared",
+    /// A key that the service returns is used whatever its name.
+    UnwrappedKeyNotNamed = "unwrapped-key-not-named",
+    /// A root key that cannot be unwrapped at a start is replaced by a new one.
+    LockedKeyCountsAsMissing = "locked-key-counts-as-missing",
+    /// Root keys stay wrapped by a version of the service's key that is then retired.
+    OldVersionOfServiceKeyKept = "old-version-of-service-key-kept",
+    /// A node that trusts two authorities admits a join, and hands out the new one.
+    JoinDuringRotation = "join-during-rotation",
+    /// The sealing key is replaced before every node has the new node secret.
+    NodeSecretNotSpread = "node-secret-not-spread",
 }
 
 /// The mistakes that are switched on.

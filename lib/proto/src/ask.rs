@@ -26,8 +26,9 @@ use crate::query::{
 };
 use crate::remote::query::RemoteView;
 use crate::remote::questions::AskRemote;
+use crate::revoked_hosts::RevokedHostsRow;
 use crate::rows::{BlobRow, BucketRow, ClusterRow, ObjectRow};
-use crate::sealing::SealingRow;
+use crate::sealing::{ExposureView, SealingRow};
 use crate::site::query::SiteView;
 use crate::site::questions::AskSite;
 use crate::space::{AskReclaim, AskToCompact, ReclaimView};
@@ -159,6 +160,8 @@ single_answers! {
     AccessKey(AskAccessKey) -> access_keys: Vec<ListedAccessKey>;
     AccessKeys -> access_keys: Vec<ListedAccessKey>;
     SealingKey -> sealing: Option<SealingRow>;
+    Exposure -> exposure: Option<ExposureView>;
+    RevokedHosts -> revoked_hosts: Option<RevokedHostsRow>;
     Exports(AskExports) -> exports: Vec<ListedExport>;
     ExportConnections(ReportConnections) -> deleted_exports: Vec<u64>;
     CountExports -> export_totals: Option<ExportTotals>;
@@ -348,6 +351,10 @@ pub struct View {
     account_storage: Vec<AccountStorage>,
     #[prost(message, optional, boxed, tag = "64")]
     sealing: Option<Box<SealingRow>>,
+    #[prost(message, optional, boxed, tag = "160")]
+    exposure: Option<Box<ExposureView>>,
+    #[prost(message, optional, boxed, tag = "161")]
+    revoked_hosts: Option<Box<RevokedHostsRow>>,
     #[prost(message, repeated, tag = "90")]
     exports: Vec<ListedExport>,
     #[prost(uint64, repeated, tag = "91")]

@@ -57,6 +57,7 @@ pub mod refusal;
 pub mod remote;
 pub mod remote_place;
 mod request_roles;
+pub mod revoked_hosts;
 pub mod roles;
 pub mod root_key;
 pub mod rows;

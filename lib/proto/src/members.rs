@@ -87,6 +87,9 @@ pub struct JoinNode {
     /// The sender is already a node, and only renews its certificate.
     #[prost(bool, tag = "2")]
     pub renews: bool,
+    /// The sender has a key service or a key command, so it will not store the root key plain.
+    #[prost(bool, tag = "3")]
+    pub wraps_root_keys: bool,
 }
 
 /// A host asks for its next certificate, by the signed request that it would send to an admin port. The answer's payload
@@ -161,6 +164,17 @@ pub struct NodeJoined {
     /// The cluster's incarnation.
     #[prost(uint64, tag = "6")]
     pub incarnation: u64,
+    /// The cluster's feature level; 0 from older nodes.
+    #[prost(uint64, tag = "7")]
+    pub feature_level: u64,
+    /// The other root keys of the cluster, which older backups of the metadata need.
+    #[prost(string, repeated, tag = "8")]
+    pub former_root_keys: Vec<String>,
+    /// As far as the sender knows, the root key has never lain plain on a disk.
+    #[prost(bool, tag = "9")]
+    pub was_always_wrapped: bool,
+    #[prost(message, repeated, tag = "10")]
+    pub node_secrets: Vec<crate::sealing::NodeSecret>,
 }
 
 impl std::fmt::Debug for NodeJoined {

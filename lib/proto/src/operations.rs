@@ -127,7 +127,12 @@ operations! {
         DeleteAccessKey(meta::DeleteAccessKey) = 41 as body => Home::Root, FIRST, GATEWAY, ALWAYS,
             Changes::AccountsUnlessRootKey(&body.access_key).mirroring(Mirrored::AccessKey(&body.access_key));
         CreateSealingKey(sealing::CreateSealingKey) = 135 => Home::Root, level::TENANTS, GATEWAY, ALWAYS, NoDataset;
-        ResealSecrets(sealing::ResealSecrets) = 136 => Home::Everywhere, level::TENANTS, LEADER, ALWAYS, NoDataset;
+        ResealSecrets(sealing::ResealSecrets) = 136 as body => Home::Everywhere, body.level(), LEADER, ALWAYS, NoDataset;
+        BeginRotation(sealing::RotationAttempt) = 240 => Home::Root, level::SECRET_ROTATION, GATEWAY, ALWAYS, NoDataset;
+        ReplaceSealingKey(sealing::ReplaceSealingKey) = 241 => Home::Root, level::SECRET_ROTATION, GATEWAY, ALWAYS, NoDataset;
+        EndRotation(sealing::RotationAttempt) = 242 => Home::Root, level::SECRET_ROTATION, GATEWAY, ALWAYS, NoDataset;
+        AcceptExposure(sealing::AcceptExposure) = 243 => Home::Root, level::SECRET_ROTATION, GATEWAY, ALWAYS, NoDataset;
+        RevokeHosts(crate::revoked_hosts::RevokeHosts) = 244 => Home::Root, level::REVOKED_HOSTS, GATEWAY, ALWAYS, NoDataset;
         // Settings, versions and lifecycle. Lifecycle rules and released locks free space, so a full disk takes them.
         ConfigureBucket(bucket::ConfigureBucket) = 90 as body => Home::Partition, level_of_settings(&body.settings), GATEWAY, ALWAYS,
             Bucket(body.bucket());
@@ -304,6 +309,8 @@ operations! {
         AccessKeys(AskAll) = 8 => FIRST, GATEWAY;
         OperatorSettings(operator_setting::AskOperatorSettings) = 140 => level::OPERATOR_SETTINGS, GATEWAY;
         SealingKey(AskAll) = 63 => level::TENANTS, GATEWAY;
+        Exposure(AskAll) = 160 => level::SECRET_ROTATION, GATEWAY;
+        RevokedHosts(AskAll) = 161 => level::REVOKED_HOSTS, GATEWAY;
         Chunks(query::AskChunks) = 9 => FIRST, CLIENTS;
         Disks(AskAll) = 10 => FIRST, CLIENTS;
         Cluster(AskAll) = 12 => FIRST, CLIENTS;

@@ -16,6 +16,13 @@ pub enum OperatorSettingKind {
     TargetGrants = 2,
 }
 
+impl OperatorSettingKind {
+    /// No access key id has a line feed, so a setting cannot be taken for a secret key.
+    pub fn seal_context(self, name: &str) -> String {
+        format!("setting {}\n{name}", self as u8)
+    }
+}
+
 /// A row, and the command that stores it.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct OperatorSetting {

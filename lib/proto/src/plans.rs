@@ -28,6 +28,9 @@ pub struct Heartbeat {
     /// See [`crate::meta::RegisterSession::known_level`].
     #[prost(uint64, tag = "6")]
     pub known_level: u64,
+    /// Present if the sender serves hosts.
+    #[prost(message, optional, tag = "7")]
+    pub revocations: Option<crate::revoked_hosts::KnownRevocations>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -110,6 +113,9 @@ pub struct HeartbeatAck {
     /// The admin ports of a few cluster nodes. Empty from older leaders, and until a new one has heard from a node.
     #[prost(string, repeated, tag = "21")]
     pub admin_addresses: Vec<String>,
+    /// Present if the sender has asked for it and has an older one. Older leaders omit it.
+    #[prost(message, optional, boxed, tag = "22")]
+    pub revoked_hosts: Option<Box<crate::revoked_hosts::RevokedHostsRow>>,
 }
 
 /// What writers should know about the cluster. They may learn it late, so nothing relies on it.

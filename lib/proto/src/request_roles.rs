@@ -46,7 +46,10 @@ impl Request {
             // A member asks for its next certificate the same way.
             Request::JoinNode(_) => Roles::JOIN.and(Roles::META),
             // Between nodes, each of which holds all member roles.
-            Request::ExchangeAuthority(_) | Request::AddRootKey(_) => Roles::META,
+            Request::ExchangeAuthority(_)
+            | Request::AddRootKey(_)
+            | Request::HasRootKey(_)
+            | Request::AddNodeSecret(_) => Roles::META,
             // A gateway forwards `bixi cluster remove`.
             Request::LeaveReplica(_) => Roles::META.and(Roles::GATEWAY),
             Request::ForwardVolume(_) => Roles::GATEWAY,
@@ -92,6 +95,8 @@ impl Request {
             | Request::JoinNode(_)
             | Request::ExchangeAuthority(_)
             | Request::AddRootKey(_)
+            | Request::HasRootKey(_)
+            | Request::AddNodeSecret(_)
             | Request::LeaveReplica(_)
             | Request::ReadIndex(_)
             | Request::FollowerTerm(_)

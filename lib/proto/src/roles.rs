@@ -1,7 +1,7 @@
 //! The roles that a process can have.
 //!
 //! A certificate names its holder's roles by URIs `bixi://CLUSTER/role/ROLE` (cluster: 16 hex
-//! digits).
+//! digits). That of a host also names the access keys with which it was obtained, by `bixi://CLUSTER/key/ID`.
 
 use types::ids::ClusterId;
 
@@ -41,6 +41,9 @@ impl Roles {
     pub const SITE: Roles = Roles(128);
     /// Every role of a member: the parts of one process among themselves.
     pub const ALL: Roles = Roles(7);
+
+    /// The roles of processes outside the cluster, which get their certificates with an access key.
+    pub const HOSTS: Roles = Roles::VOLUME.and(Roles::MOUNT).and(Roles::BACKUP);
 
     /// Both sets together.
     #[must_use]
@@ -83,4 +86,11 @@ impl std::fmt::Display for Roles {
 /// The DNS name that every member's certificate carries.
 pub fn member_name(cluster: ClusterId) -> String {
     format!("{:016x}.bixi.internal", cluster.0)
+}
+
+/// The URI name by which a host's certificate names an access key. All but letters and digits are percent-encoded.
+pub fn key_uri(cluster: ClusterId, access_key: &str) -> String {
+    let encode =
+        |byte: u8| if byte.is_ascii_alphanumeric() { char::from(byte).to_string() } else { format!("%{byte:02X}") };
+    format!("bixi://{:016x}/key/{}", cluster.0, String::from_iter(access_key.bytes().map(encode)))
 }

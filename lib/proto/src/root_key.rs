@@ -20,12 +20,23 @@ pub struct AddRootKey {
     /// Only checks that the node could do it.
     #[prost(bool, tag = "4")]
     pub is_dry_run: bool,
+    /// The sender stores the key only wrapped, and so must every node. Since feature level 44.
+    #[prost(bool, tag = "5")]
+    pub must_be_wrapped: bool,
 }
 
 impl std::fmt::Debug for AddRootKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("AddRootKey(..)")
     }
+}
+
+/// Asks a node whether it can use a root key now. It refuses if it cannot.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct HasRootKey {
+    /// As in the cluster's row.
+    #[prost(bytes = "vec", tag = "1")]
+    pub name: Vec<u8>,
 }
 
 /// From now on this root key wraps all keys. Every node has it.

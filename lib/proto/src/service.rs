@@ -93,6 +93,12 @@ pub enum Request {
     /// To a node: a further root encryption key.
     #[prost(message, tag = "38")]
     AddRootKey(Box<root_key::AddRootKey>),
+    /// To a node: whether it could lead with the root encryption key.
+    #[prost(message, tag = "49")]
+    HasRootKey(root_key::HasRootKey),
+    /// To a node: a further node secret.
+    #[prost(message, tag = "50")]
+    AddNodeSecret(crate::sealing::NodeSecret),
     /// To the leader: a snapshot for a backup.
     #[prost(message, tag = "41")]
     BeginBackup(backup::BeginBackup),
@@ -155,6 +161,8 @@ impl Request {
             Request::JoinNode(_) => "join-node",
             Request::ExchangeAuthority(_) => "exchange-authority",
             Request::AddRootKey(_) => "add-root-key",
+            Request::HasRootKey(_) => "has-root-key",
+            Request::AddNodeSecret(_) => "add-node-secret",
             Request::BeginBackup(_) => "begin-backup",
             Request::FollowLog(_) => "follow-log",
             Request::ForwardVolume(_) => "forward-volume",
@@ -345,7 +353,7 @@ pub struct RequestMessage {
     /// What is asked; absent = unknown to this build.
     #[prost(
         oneof = "Request",
-        tags = "1,2,3,4,5,6,7,8,15,18,19,20,21,22,23,24,25,26,27,30,31,32,33,34,35,36,37,38,39,40,41,42,43,44,45,46,47,48"
+        tags = "1,2,3,4,5,6,7,8,15,18,19,20,21,22,23,24,25,26,27,30,31,32,33,34,35,36,37,38,39,40,41,42,43,44,45,46,47,48,49,50"
     )]
     pub body: Option<Request>,
     /// The caller's incarnation of the cluster; see [`crate::incarnation`].

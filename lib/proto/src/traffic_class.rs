@@ -51,6 +51,8 @@ impl Request {
             | Request::LeaveReplica(_)
             | Request::ExchangeAuthority(_)
             | Request::AddRootKey(_)
+            | Request::HasRootKey(_)
+            | Request::AddNodeSecret(_)
             | Request::RenewHost(_)
             | Request::BeginBackup(_)
             | Request::StoppedReplicas(_) => true,
@@ -106,6 +108,8 @@ impl Request {
             | Request::JoinNode(_)
             | Request::ExchangeAuthority(_)
             | Request::AddRootKey(_)
+            | Request::HasRootKey(_)
+            | Request::AddNodeSecret(_)
             | Request::BeginBackup(_)
             | Request::Site(_)
             | Request::StoppedReplicas(_)

@@ -27,6 +27,8 @@ pub(crate) struct Keys {
 pub(crate) struct Opened {
     pub stream: Stream,
     pub peer: Roles,
+    /// The URI names of a caller's certificate.
+    pub names: Vec<String>,
     /// The MAC key for outgoing frames. It is absent inside TLS, where frames need no MAC.
     pub send: Option<FrameMac>,
     /// The MAC key for incoming frames. It is absent inside TLS, where frames need no MAC.
@@ -37,7 +39,7 @@ impl Opened {
     fn new(stream: Stream, peer: Roles, keys: Keys) -> Opened {
         let inside_tls = stream.tls_version().is_some();
         let (send, receive) = if inside_tls { (None, None) } else { (Some(keys.send), Some(keys.receive)) };
-        Opened { stream, peer, send, receive }
+        Opened { stream, peer, names: Vec::new(), send, receive }
     }
 }
 
@@ -67,12 +69,13 @@ pub(crate) async fn welcome(
     random: &Random,
 ) -> Result<Opened, WireError> {
     let mut peer = Roles::ALL;
+    let mut names = Vec::new();
     if let Some(tls) = tls {
-        let (inside, uris) = tls.accept(stream).await?;
-        (stream, peer) = (inside, Roles::of_uris(cluster, &uris));
+        (stream, names) = tls.accept(stream).await?;
+        peer = Roles::of_uris(cluster, &names);
     }
     let keys = accept(&mut stream, cluster, secret, random).await?;
-    Ok(Opened::new(stream, peer, keys))
+    Ok(Opened { names, ..Opened::new(stream, peer, keys) })
 }
 
 fn hello(cluster: ClusterId, message: Vec<u8>) -> Outgoing {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use crypto::sealing_key::SealingKeys;
 use futures_util::future::LocalBoxFuture;
 use platform::Platform;
 use platform::clock::Elapsed;
@@ -19,6 +20,7 @@ use platform::spans::CallSpan;
 use platform::tls::MutualTls;
 use proto::operations::Command;
 use proto::roles::Roles;
+use proto::sealing::SealingRow;
 use proto::service::{Answer, Request, RequestMessage};
 use proto::traffic_class::TrafficClass;
 use types::ids::{ClusterId, RequestId, StoreId};
@@ -28,8 +30,10 @@ use crate::connection::Answered;
 use crate::follower_terms::FollowerTerms;
 use crate::incarnation::{Incarnation, superseded};
 use crate::links::{Links, Opener};
+use crate::node_secrets::NodeSecrets;
 use crate::replica_readers::{MakeReader, Registry, ReplicaReaders};
 use crate::request;
+use crate::revocations::Revocations;
 use crate::watch::{Queueing, Watch};
 
 /// The machine part of an address `HOST:PORT#REPLICA` (16 hex digits; one process may hold several
@@ -82,6 +86,8 @@ struct PeersState {
     tls: Option<MutualTls>,
     incarnation: Incarnation,
     follower_terms: OnceCell<FollowerTerms>,
+    revocations: OnceCell<Revocations>,
+    node_secrets: OnceCell<NodeSecrets>,
     readers: ReplicaReaders<dyn ReplicaReader>,
     /// See [`Peers::use_helpers`].
     helpers: OnceCell<Arc<[Remote<Peers>]>>,
@@ -106,6 +112,8 @@ pub struct SharedPeers {
     tls: Option<MutualTls>,
     incarnation: Incarnation,
     follower_terms: FollowerTerms,
+    revocations: Revocations,
+    node_secrets: NodeSecrets,
     readers: Registry<Rc<dyn ReplicaReader>>,
     helpers: OnceCell<Arc<[Remote<Peers>]>>,
     routes: Routes,
@@ -117,6 +125,8 @@ impl SharedPeers {
         let peers = Peers::in_incarnation(platform.clone(), self.cluster, self.secret, self.tls, self.incarnation);
         peers.0.routes.get_or_init(|| self.routes);
         peers.0.follower_terms.get_or_init(|| self.follower_terms);
+        peers.0.revocations.get_or_init(|| self.revocations);
+        peers.0.node_secrets.get_or_init(|| self.node_secrets);
         peers.0.readers.join(self.readers);
         if let Some(helpers) = self.helpers.into_inner() {
             peers.0.helpers.get_or_init(|| helpers);
@@ -152,6 +162,8 @@ impl Peers {
             tls,
             incarnation,
             follower_terms: OnceCell::new(),
+            revocations: OnceCell::new(),
+            node_secrets: OnceCell::new(),
             readers: ReplicaReaders::new(),
             helpers: OnceCell::new(),
             local: RefCell::new(BTreeMap::new()),
@@ -183,6 +195,19 @@ impl Peers {
 
     pub fn follower_terms(&self) -> &FollowerTerms {
         self.0.follower_terms.get_or_init(FollowerTerms::default)
+    }
+
+    pub fn revocations(&self) -> &Revocations {
+        self.0.revocations.get_or_init(Revocations::default)
+    }
+
+    pub fn node_secrets(&self) -> &NodeSecrets {
+        self.0.node_secrets.get_or_init(NodeSecrets::default)
+    }
+
+    /// Unwraps the keys of the row. `None` if this process lacks their node secret, or if the row is damaged.
+    pub fn sealing_keys(&self, row: &SealingRow) -> Option<SealingKeys> {
+        self.node_secrets().open(&self.0.secret, row)
     }
 
     /// A checksum of the trusted certificate authorities, equal in all processes that trust the same ones; 0 without
@@ -292,6 +317,8 @@ impl Peers {
             secret: self.secret(),
             tls: self.0.tls.clone(),
             incarnation: self.0.incarnation.clone(),
+            revocations: self.revocations().clone(),
+            node_secrets: self.node_secrets().clone(),
             follower_terms: self.follower_terms().clone(),
             readers: self.0.readers.registry().clone(),
             helpers: self.0.helpers.clone(),

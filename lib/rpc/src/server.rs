@@ -25,6 +25,7 @@ use crate::budget::Budget;
 use crate::call::{Call, Handler, Reply, run};
 use crate::handshake;
 use crate::incarnation::{Incarnation, superseded};
+use crate::revocations::Revocations;
 use crate::socket::Socket;
 use crate::wire::{Incoming, Outgoing, WireError};
 
@@ -39,6 +40,8 @@ pub struct ServerConfig {
     pub tls: Option<MutualTls>,
     /// Calls from another incarnation are refused.
     pub incarnation: Incarnation,
+    /// The hosts that are refused.
+    pub revocations: Revocations,
     /// Payload bytes held for requests in flight, all connections together.
     pub budget: Budget,
     /// Requests slower than this are logged, with their request id.
@@ -53,6 +56,8 @@ pub const LOOK_AGAIN: Duration = Duration::from_secs(60);
 
 /// Time a new connection has to prove itself.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a host waits for a process that has just started to get the list of revoked hosts.
+const LIST_PATIENCE: Duration = Duration::from_secs(2);
 /// Answers that may wait for the socket of one connection.
 const QUEUE_MAX: usize = 1024;
 
@@ -144,11 +149,17 @@ async fn connection(
     handler: Handler,
 ) -> Result<(), WireError> {
     let opening = handshake::welcome(stream, config.cluster, &config.secret, config.tls.as_ref(), platform.random());
-    let opened = platform
+    let mut opened = platform
         .clock()
         .timeout(HANDSHAKE_TIMEOUT, opening)
         .await
         .map_err(|_| WireError::Handshake("took too long"))??;
+    let is_host = opened.peer.meets(Roles::HOSTS);
+    if is_host && platform.clock().timeout(LIST_PATIENCE, config.revocations.until_known()).await.is_err() {
+        return Err(WireError::Handshake("no host is admitted until the leader has named the revoked ones"));
+    }
+    let names = std::mem::take(&mut opened.names);
+    let mut revoked = std::pin::pin!(config.revocations.until_revoked(&names));
     let shown = Shown::on(&opened.stream);
     let (queue, mut outgoing) = mpsc::channel::<Outgoing>(QUEUE_MAX);
     let peer = opened.peer;
@@ -163,7 +174,16 @@ async fn connection(
             sending.socket.write_queued(&mut outgoing, |call, _| !sending.abandoned.borrow_mut().remove(&call)).await;
     });
     let result = loop {
-        let frame = match served.socket.read_frame().await {
+        let read = tokio::select! {
+            biased;
+            () = &mut revoked, if is_host => {
+                // Answers that are still queued or being worked on must not reach it either.
+                sender.abort();
+                break Err(WireError::Handshake("the access key of this host is revoked"));
+            }
+            read = served.socket.read_frame() => read,
+        };
+        let frame = match read {
             Ok(frame) if frame.header.kind == FrameKind::Request => frame,
             Ok(_) => break Err(WireError::Handshake("not a request")),
             Err(error) => break Err(error),

@@ -50,6 +50,7 @@ impl Served {
             secret: SECRET.to_vec(),
             tls: None,
             incarnation: Default::default(),
+            revocations: Default::default(),
             budget: Budget::new(1 << 20),
             slow: Duration::from_secs(60),
             look_again: LOOK_AGAIN,

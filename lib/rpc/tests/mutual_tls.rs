@@ -90,6 +90,7 @@ async fn server_that_looks(platform: &Platform, tls: MutualTls, look_again: Dura
         secret: SECRET.to_vec(),
         tls: Some(tls),
         incarnation: Default::default(),
+        revocations: Default::default(),
         budget: Budget::new(64 << 20),
         slow: Duration::from_secs(5),
         look_again,

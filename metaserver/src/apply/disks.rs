@@ -51,6 +51,9 @@ pub(super) fn raise_level(txn: &mut Txn<'_>, env: &Env, body: &RaiseLevel) -> Ap
         super::sealing::retire_derived_key(txn, env);
         super::account_storage::cover_all_services(txn)?;
     }
+    if body.level == level::REVOKED_HOSTS {
+        super::revoked_hosts::note_unnamed_certificates(txn, env);
+    }
     if body.level == level::OWNED_BUCKETS {
         super::account_storage::index_by_owner(txn)?;
     }

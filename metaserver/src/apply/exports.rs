@@ -27,7 +27,8 @@ use super::{bucket_lookup, trees};
 const HELD_OF_TREE_MAX: usize = 8192;
 
 pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateExport) -> Applied {
-    let mut row = ExportRow { created_ms: env.now_ms, is_closing: false, ..body.row.clone() };
+    let sealing_generation = super::sealing::generation(txn)?;
+    let mut row = ExportRow { created_ms: env.now_ms, is_closing: false, sealing_generation, ..body.row.clone() };
     (row.expires_ms, row.expires_clock_ms) = match body.lifetime_ms {
         0 => (0, 0),
         lifetime_ms => (env.now_ms.saturating_add(lifetime_ms), env.clock_ms.saturating_add(lifetime_ms)),

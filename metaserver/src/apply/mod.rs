@@ -41,6 +41,7 @@ mod partitions;
 pub mod recovery;
 mod references;
 pub(crate) mod remotes;
+mod revoked_hosts;
 mod root_key;
 mod sealing;
 pub(crate) mod sessions;
@@ -321,6 +322,11 @@ fn dispatch(txn: &mut Txn<'_>, env: &Env, cluster: ClusterRow, body: &Body) -> A
         Body::DeleteAccessKey(body) => buckets::delete_access_key(txn, body)?.into(),
         Body::CreateSealingKey(body) => sealing::create_key(txn, body)?.into(),
         Body::ResealSecrets(body) => sealing::reseal(txn, body)?.into(),
+        Body::BeginRotation(body) => sealing::begin_rotation(txn, env, cluster, body)?.into(),
+        Body::ReplaceSealingKey(body) => sealing::replace_key(txn, body)?.into(),
+        Body::EndRotation(body) => sealing::end_rotation(txn, env, body)?.into(),
+        Body::AcceptExposure(body) => sealing::accept_exposure(txn, body)?.into(),
+        Body::RevokeHosts(body) => revoked_hosts::revoke(txn, env, body)?.into(),
         Body::ConfigureBucket(body) => {
             buckets::configure(txn, env, body).and_then(|()| remotes::streams::configure(txn, env, body))?.into()
         }

@@ -94,6 +94,8 @@ pub(crate) struct Context {
     pub is_state_large: Cell<bool>,
     /// See `HealthView::trees_with_saved_changes`. Set by `maintenance::tree_maintenance`.
     pub trees_with_saved_changes: RefCell<Vec<String>>,
+    /// Set by `stored_secrets::exposure`.
+    pub exposed_secrets: Cell<Option<ExposedCount>>,
     pub lock_queues: LockQueues,
     pub space: SpaceState,
     pub checks: PeriodicChecks,
@@ -107,6 +109,14 @@ pub(crate) struct Context {
     /// What is believed of the wall clock, and the term in which it was last read.
     wall_clock: Cell<Option<(u64, WallClockRecord)>>,
     verdicts: RefCell<Verdicts>,
+}
+
+/// How many secrets were older than this generation of the sealing key when they were last counted, in this term.
+#[derive(Clone, Copy)]
+pub(crate) struct ExposedCount {
+    pub term: u64,
+    pub generation: u64,
+    pub count: u64,
 }
 
 impl Context {
@@ -125,6 +135,7 @@ impl Context {
             lock_queues: LockQueues::new(platform.clone(), replica.clone()),
             shared_replica: replica.share(times.busy_percent),
             trees_with_saved_changes: RefCell::default(),
+            exposed_secrets: Cell::default(),
             space: SpaceState::default(),
             checks: PeriodicChecks::default(),
             first_walks: Rc::default(),

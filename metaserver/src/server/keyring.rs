@@ -12,7 +12,14 @@ pub(crate) const VERSION_ID_LEN: usize = 8;
 
 /// The root key that a process was started with, and those that replace or preceded it. Clones share them, on all reactors.
 #[derive(Clone, Default)]
-pub struct Keyring(Shared<Vec<NamedKey>>);
+pub struct Keyring(Shared<HeldKeys>);
+
+#[derive(Default)]
+struct HeldKeys {
+    /// The name of the key that the process was started with, even while that key is not unwrapped yet.
+    first: Option<[u8; NAME_LEN]>,
+    keys: Vec<NamedKey>,
+}
 
 /// A root key with its name. The name is cached, because computing it takes a hash and every encrypted request looks a
 /// key up by name.
@@ -29,23 +36,54 @@ impl Keyring {
         keyring
     }
 
-    /// The key that wraps new keys: the one that the cluster names, or else the first.
+    /// A keyring whose first key will be added later. No other key takes its place meanwhile.
+    pub fn awaiting(first: [u8; NAME_LEN]) -> Keyring {
+        Keyring(Shared::new(HeldKeys { first: Some(first), keys: Vec::new() }))
+    }
+
+    /// The key that wraps new keys.
     pub fn current(&self, cluster: &ClusterRow) -> Option<RootKey> {
-        if cluster.root_key.is_empty() { self.all().into_iter().next() } else { self.named(&cluster.root_key) }
+        self.named_or_first(&cluster.root_key)
+    }
+
+    /// The key of this name. The name is empty in a cluster that has never replaced its key.
+    pub fn named_or_first(&self, name: &[u8]) -> Option<RootKey> {
+        if name.is_empty() { self.first() } else { self.named(name) }
+    }
+
+    /// The key that the process was started with.
+    pub fn first(&self) -> Option<RootKey> {
+        let name = self.0.lock().first?;
+        self.named(&name)
+    }
+
+    pub fn is_awaiting(&self) -> bool {
+        let first = self.0.lock().first;
+        first.is_some_and(|name| self.named(&name).is_none())
     }
 
     pub fn named(&self, name: &[u8]) -> Option<RootKey> {
-        self.0.lock().iter().find(|key| key.name == name).map(|key| key.root.clone())
+        self.0.lock().keys.iter().find(|key| key.name == name).map(|key| key.root.clone())
     }
 
     pub fn all(&self) -> Vec<RootKey> {
-        self.0.lock().iter().map(|key| key.root.clone()).collect()
+        self.0.lock().keys.iter().map(|key| key.root.clone()).collect()
     }
 
     pub fn add(&self, root: RootKey) {
         let name = root.name();
-        if self.named(&name).is_none() {
-            self.0.lock().push(NamedKey { name, root });
+        let mut held = self.0.lock();
+        held.first.get_or_insert(name);
+        if held.keys.iter().all(|key| key.name != name) {
+            held.keys.push(NamedKey { name, root });
+        }
+    }
+
+    /// What an operator does about a key that this process lacks.
+    pub(crate) fn remedy(&self) -> &'static str {
+        match self.is_awaiting() {
+            true => "it is not unwrapped yet, and `bixi status` says why",
+            false => "put back the file `root-key`, or start with --root-key FILE",
         }
     }
 }

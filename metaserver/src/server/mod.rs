@@ -31,6 +31,7 @@ mod scan;
 mod scheduler;
 pub mod seal;
 mod space;
+mod stored_secrets;
 pub mod times;
 mod transition_queue;
 mod tree_leases;

@@ -62,6 +62,7 @@ pub(super) fn is_hot(key: &[u8]) -> bool {
                 | table::ACCOUNT_USAGE
                 | table::ACCESS_KEY
                 | table::SEALING
+                | table::REVOKED_HOSTS
                 | table::KMS
                 | table::VOLUME
                 | table::VOLUME_NUMBER

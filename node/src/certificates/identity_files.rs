@@ -4,8 +4,11 @@
 //! added directory gets them before it is served. `node.json` is always written last: a directory that has it has all
 //! of them.
 
+use std::collections::BTreeSet;
+
 use platform::Platform;
 use platform::disk::Disk;
+use proto::sealing::NodeSecret;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -15,7 +18,7 @@ use crate::directories::added::{DirectoryList, FILE as DIRECTORIES_FILE};
 use crate::directories::document::{read, read_copies, write};
 use crate::directories::identity::DataDir;
 use crate::directories::naming::{NODE_FILE, NodeFile};
-use crate::directories::{copies, root_key};
+use crate::directories::{copies, node_secrets, root_key};
 
 /// The file with the root user's access key, for the operator.
 pub const CREDENTIALS: &str = "credentials";
@@ -27,6 +30,7 @@ pub struct IdentityFiles {
     now: u64,
     root_key: Option<Vec<u8>>,
     credentials: Option<Vec<u8>>,
+    node_secrets: BTreeSet<NodeSecret>,
     authority: Option<Authority>,
     certificates: Option<NodeCertificates>,
     added: Option<DirectoryList>,
@@ -38,7 +42,8 @@ impl IdentityFiles {
     /// comes from `--root-key` and is left out.
     pub async fn of(platform: &Platform, data_dirs: &[DataDir], is_given: bool) -> IdentityFiles {
         let now = seconds(platform);
-        let mut found = IdentityFiles { now, ..IdentityFiles::default() };
+        let mut found =
+            IdentityFiles { now, node_secrets: node_secrets::read(data_dirs).await, ..IdentityFiles::default() };
         let mut authorities = Vec::new();
         for data_dir in data_dirs {
             let disk = &data_dir.disk;
@@ -57,7 +62,7 @@ impl IdentityFiles {
         found.authority = authorities.into_iter().nth(at);
         if !is_given {
             let root = root_key::most_held(&data_dirs.iter().map(|data_dir| &data_dir.disk).collect::<Vec<_>>()).await;
-            found.root_key = root.map(|root| root.text().expose().as_bytes().to_vec());
+            found.root_key = root.map(|root| root.text().expose().clone().into_bytes());
         }
         found
     }
@@ -74,6 +79,7 @@ impl IdentityFiles {
                 copies::write(disk, name, text).await.map_err(failed)?;
             }
         }
+        node_secrets::add_to(disk, &self.node_secrets).await?;
         let authority = self.authority.as_ref();
         let is_other = |held: &Authority| authority.is_some_and(|one| one.certificate != held.certificate);
         copy_to(disk, AUTHORITY_FILE, authority, is_other).await?;

@@ -152,11 +152,28 @@ impl Authority {
         days: u64,
         authorities: &str,
     ) -> Result<NodeCertificates, NodeError> {
+        self.issue_with_uris(platform, name, &roles.uris(self.cluster()?), days, authorities)
+    }
+
+    /// When it was made, in Unix seconds, if it expires at `expiry_s`.
+    pub fn made_s(expiry_s: u64) -> u64 {
+        expiry_s.saturating_sub(AUTHORITY_DAYS * DAY)
+    }
+
+    /// As [`Authority::issue`], for a certificate whose URI names say more than its roles.
+    pub fn issue_with_uris(
+        &self,
+        platform: &Platform,
+        name: &str,
+        uris: &[String],
+        days: u64,
+        authorities: &str,
+    ) -> Result<NodeCertificates, NodeError> {
         let cluster = self.cluster()?;
         let issuer = Issuer::new(self.params()?, KeyPair::from_pem(&self.key).map_err(failed)?);
         let key = new_key(platform)?;
         let mut params = CertificateParams::new(vec![member_name(cluster)]).map_err(failed)?;
-        for uri in roles.uris(cluster) {
+        for uri in uris {
             params.subject_alt_names.push(SanType::URI(uri.as_str().try_into().map_err(failed)?));
         }
         params.distinguished_name = named(name);

@@ -1,7 +1,7 @@
 //! Opens the directories of a process, and creates a new cluster in them or adds new ones to an existing cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use platform::Platform;
 use proto::disk::identity::Identity;
@@ -11,7 +11,9 @@ use proto::rows::{ClusterRow, DeviceClass, RedundancyRow};
 use types::ids::ClusterId;
 use types::redundancy::Redundancy;
 
+use super::encryption::DiskPolicy;
 use super::identity::{self, DataDir, Members, OpenError};
+use super::key_source::KeySource;
 use super::mounts::KnownMounts;
 use super::naming::local;
 use super::root_key;
@@ -54,6 +56,32 @@ pub fn init_command(cluster: ClusterId, policy: Redundancy) -> Body {
         cell_size: CELL,
         compression_setting: Some(proto::rows::Compression::OF_NEW_CLUSTERS),
         ..ClusterRow::default()
+    })
+}
+
+/// Refuses directories that do not meet the demand for encryption, before any is opened. One whose disk is not mounted passes,
+/// because it will not be opened.
+pub async fn check_encryption(
+    platform: &Platform,
+    dirs: &[PathBuf],
+    state_dir: Option<&StateDir>,
+    policy: &DiskPolicy,
+) -> Result<(), NodeError> {
+    if !policy.is_required {
+        return Ok(());
+    }
+    let mounts =
+        KnownMounts::read(platform, dirs.iter().map(PathBuf::as_path).chain(state_dir.map(StateDir::path))).await;
+    for path in dirs.iter().map(|path| std::path::absolute(path).unwrap_or_else(|_| path.clone())) {
+        if mounts.check(platform, &path).await.is_ok() {
+            policy.check(platform, &path).await?;
+        }
+    }
+    let Some(state_dir) = state_dir else { return Ok(()) };
+    policy.check(platform, state_dir.path()).await.map_err(|error| {
+        let text =
+            format!("the state directory {error}. XDG_STATE_HOME or systemd's STATE_DIRECTORY choose another one");
+        NodeError { text, ..error }
     })
 }
 
@@ -114,19 +142,19 @@ pub async fn open_data_dirs(
     Ok((data_dirs, names))
 }
 
-/// Creates a cluster if all directories are new; otherwise adds the new ones to the cluster of the others. `root_key`
-/// is the operator's key file. Returns the founding replicas.
+/// Creates a cluster if all directories are new; otherwise adds the new ones to the cluster of the others. Returns the
+/// founding replicas.
 ///
 /// Fails if the directories belong to several clusters, or if a disk fails.
 pub async fn found_or_join(
     platform: &Platform,
     data_dirs: &mut [DataDir],
-    root_key: Option<&Path>,
+    key_source: &KeySource,
 ) -> Result<BTreeMap<u64, String>, NodeError> {
     let old = data_dirs.iter().find(|data_dir| data_dir.members.is_some()).cloned();
     let Some(DataDir { disk, identity: Some(first), members: Some(members), .. }) = old else {
         data_dirs.iter().try_for_each(DataDir::check_new)?;
-        root_key::found(platform, data_dirs, root_key).await?;
+        root_key::found(platform, data_dirs, key_source).await?;
         let replicas = if data_dirs.len() >= 3 { 3 } else { 1 };
         return found(platform, data_dirs, replicas, |_, raft_id| local(raft_id)).await;
     };
@@ -224,12 +252,12 @@ mod tests {
 
     use platform::Platform;
 
-    use super::{found_or_join, identity, open_data_dirs};
+    use super::{KeySource, found_or_join, identity, open_data_dirs};
 
     /// Starts on `dirs`. Returns the Raft ids of the founders, and those that the directories hold.
     async fn start(platform: &Platform, dirs: &[PathBuf]) -> (BTreeSet<u64>, BTreeSet<u64>) {
         let (mut data_dirs, _) = open_data_dirs(platform, dirs, None).await.expect("opened");
-        let founders = found_or_join(platform, &mut data_dirs, None).await.expect("founded");
+        let founders = found_or_join(platform, &mut data_dirs, &KeySource::Directories).await.expect("founded");
         assert!(data_dirs.iter().all(|data_dir| data_dir.members.is_some()));
         let held = data_dirs.iter().filter_map(|data_dir| data_dir.identity.as_ref()).map(|own| own.raft_id);
         (founders.into_keys().collect(), held.filter(|raft_id| *raft_id != 0).collect())

@@ -6,7 +6,6 @@
 //! The copy is written first. So it holds what the file holds, or was about to, and can always take its place. It does so only for
 //! a file that is damaged. One that an operator has replaced or removed stays as it is.
 
-use crypto::envelope::RootKey;
 use crypto::secret::Secret;
 use platform::disk::{Disk, DiskError};
 use proto::disk::identity::Identity;
@@ -14,12 +13,22 @@ use serde::de::IgnoredAny;
 use types::checksum::crc64;
 
 use super::checked_json;
+use super::root_key_file::StoredKey;
 
 const IDENTITY: &str = "identity";
 const ROOT_KEY: &str = "root-key";
 /// The files that have a copy. The copy of the first says that the directory has copies.
-const FILES: [&str; 8] =
-    [IDENTITY, "members", ROOT_KEY, "directories", "incarnation.json", "authority.json", "tls.json", "node.json"];
+const FILES: [&str; 9] = [
+    IDENTITY,
+    "members",
+    ROOT_KEY,
+    "directories",
+    "incarnation.json",
+    "authority.json",
+    "tls.json",
+    "node.json",
+    "node-secrets.json",
+];
 
 /// Most of these files hold a key.
 pub type Content = Secret<Vec<u8>>;
@@ -106,7 +115,7 @@ async fn write_copy(disk: &Disk, name: &str, bytes: &[u8]) -> Result<(), DiskErr
 fn is_valid(name: &str, bytes: &[u8]) -> bool {
     match name {
         IDENTITY => Identity::decode(bytes).is_ok(),
-        ROOT_KEY => RootKey::parse(bytes).is_ok(),
+        ROOT_KEY => StoredKey::parse(bytes).is_ok(),
         _ => checked_json::decode::<IgnoredAny>(bytes).is_ok(),
     }
 }

@@ -111,7 +111,7 @@ pub fn is_of_a_store(name: &str) -> bool {
 }
 
 /// The entries allowed in a directory that has no store yet: identity files, and what file systems create.
-pub const IDENTITY_FILES: [&str; 24] = [
+pub const IDENTITY_FILES: [&str; 26] = [
     IDENTITY,
     MEMBERS,
     FOUNDING,
@@ -123,6 +123,7 @@ pub const IDENTITY_FILES: [&str; 24] = [
     "authority.json",
     "node.json",
     "nodes.json",
+    "node-secrets.json",
     "mounts.json",
     "probe",
     "incarnation.json",
@@ -131,6 +132,7 @@ pub const IDENTITY_FILES: [&str; 24] = [
     "copy-of-identity",
     "copy-of-members",
     "copy-of-root-key",
+    "copy-of-node-secrets.json",
     "copy-of-directories",
     "copy-of-incarnation.json",
     "copy-of-authority.json",

@@ -1,4 +1,4 @@
-//! The cluster's root key: a file of one line, readable by its owner alone.
+//! The files of the cluster's root key, readable by their owner alone.
 //!
 //! It is stored in the directories of every process that may hold a metaserver replica (`root-key`), or wherever the
 //! operator wants it (`--root-key FILE`); never in the log or the state. It is made when a cluster is founded, or by
@@ -9,7 +9,10 @@
 //! file the next key is `FILE.next`.
 //!
 //! A crash leaves some directories without it; the next start copies it there. Without it everything is served except
-//! encrypted volumes.
+//! encrypted volumes and objects.
+//!
+//! Files are told apart by the names of their keys, and are copied as they are. So nothing here needs a key service, and a key
+//! that cannot be unwrapped is never taken for a missing one. `key_store` unwraps them.
 
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Write};
@@ -19,80 +22,101 @@ use std::path::Path;
 use crypto::envelope::RootKey;
 use crypto::hash::hex_encode;
 use crypto::secret::Secret;
-use metaserver::server::keyring::Keyring;
 use platform::Platform;
 use platform::disk::Disk;
 use proto::level;
 
 use super::copies;
 use super::identity::DataDir;
+use super::key_source::KeySource;
+use super::root_key_file::{KeyName, StoredKey};
 use crate::NodeError;
 
 pub const FILE: &str = "root-key";
 
-/// The most bytes read from a key file; more than a valid one has.
-const FILE_MAX: u64 = 256;
+/// The most bytes read from an operator's file: more than a thousand keys take.
+const FILE_MAX: u64 = 128 << 10;
+
+/// A sound `root-key` or `root-key.NAME`.
+pub struct KeyFile<'a> {
+    pub disk: &'a Disk,
+    pub file_name: String,
+    pub stored: StoredKey,
+}
 
 pub fn drawn(platform: &Platform) -> RootKey {
     RootKey::draw(|bytes| platform.random().fill(bytes))
 }
 
-fn parsed(text: &Secret<Vec<u8>>, place: &Path) -> Result<RootKey, NodeError> {
-    RootKey::parse(text.expose()).map_err(|error| NodeError::conflict(format!("{}: {error}", place.display())))
+fn parsed(text: &Secret<Vec<u8>>, place: &Path) -> Result<StoredKey, NodeError> {
+    StoredKey::parse(text.expose()).map_err(|error| NodeError::conflict(format!("{}: {error}", place.display())))
 }
 
-async fn read(disk: &Disk) -> Result<Option<RootKey>, NodeError> {
-    let place = disk.path().join(FILE);
-    let text = copies::read(disk, FILE).await;
+async fn read(disk: &Disk, file_name: &str) -> Result<Option<StoredKey>, NodeError> {
+    let place = disk.path().join(file_name);
+    let text = copies::read(disk, file_name).await;
     let text = text.map_err(|error| NodeError::new(format!("{}: {error}", place.display())))?;
     text.map(|text| parsed(&text, &place)).transpose()
 }
 
-/// Keeps a root key in a directory, durably.
-pub async fn write(disk: &Disk, root: &RootKey) -> Result<(), NodeError> {
-    let place = disk.path().join(FILE);
-    let written = copies::write(disk, FILE, root.text().expose().as_bytes()).await;
-    written.map_err(|error| NodeError::new(format!("{}: {error}", place.display())))
+/// Replaces a key's file, durably.
+pub async fn write(disk: &Disk, file_name: &str, stored: &StoredKey) -> Result<(), NodeError> {
+    let written = copies::write(disk, file_name, stored.text().expose().as_bytes()).await;
+    written.map_err(|error| NodeError::new(format!("{}: {error}", disk.path().join(file_name).display())))
 }
 
-/// Keeps a key under its name, beside the one in use.
-pub async fn write_named(disk: &Disk, root: &RootKey) -> Result<(), NodeError> {
-    let name = format!("{FILE}.{}", hex_encode(&root.name()));
-    let text = root.text();
-    let failed = |error| NodeError::new(format!("{}: {error}", disk.path().join(&name).display()));
-    let stored = disk.read_file(&name).await.ok().flatten().map(Secret::new);
-    if stored.is_none_or(|stored| stored.expose() != text.expose().as_bytes()) {
-        disk.write_file(&name, text.expose().as_bytes()).await.map_err(failed)?;
+fn file_name_of(name: KeyName) -> String {
+    format!("{FILE}.{}", hex_encode(&name))
+}
+
+/// Keeps a key under its name, beside the one in use, unless it is there.
+pub async fn write_named(disk: &Disk, stored: &StoredKey) -> Result<(), NodeError> {
+    let file_name = file_name_of(stored.name());
+    match read(disk, &file_name).await {
+        Ok(Some(held)) if held.name() == stored.name() => Ok(()),
+        _ => write(disk, &file_name, stored).await,
     }
-    Ok(())
 }
 
 /// Makes `current` the key in use in a directory. All keys are kept under their names first, so that none is ever lost.
-pub async fn replace(disk: &Disk, all: &[RootKey], current: &RootKey) -> Result<(), NodeError> {
-    let held = read(disk).await.ok().flatten();
-    for root in all.iter().chain(&held) {
-        write_named(disk, root).await?;
+pub async fn replace(disk: &Disk, all: &[StoredKey], current: &StoredKey) -> Result<(), NodeError> {
+    let held = read(disk, FILE).await.ok().flatten();
+    for stored in all.iter().chain(&held) {
+        write_named(disk, stored).await?;
     }
-    if held.is_some_and(|held| held.name() == current.name()) { Ok(()) } else { write(disk, current).await }
+    if held.is_some_and(|held| held.name() == current.name()) { Ok(()) } else { write(disk, FILE, current).await }
 }
 
-/// Returns the keys that these directories keep as `root-key.NAME`. A damaged key does not match the name of its file,
-/// and is left out.
-async fn named(disks: &[&Disk]) -> Vec<RootKey> {
+/// All key files of these directories. A damaged one is left out; with a plain key, it does not match the name of its file.
+pub async fn files<'a>(disks: &[&'a Disk]) -> Vec<KeyFile<'a>> {
     let mut found = Vec::new();
-    for disk in disks {
-        for file in disk.list().await.unwrap_or_default() {
-            let Some(name) = file.strip_prefix(FILE).and_then(|rest| rest.strip_prefix('.')) else { continue };
-            let text = Secret::new(disk.read_file(&file).await.ok().flatten().unwrap_or_default());
-            found.extend(RootKey::parse(text.expose()).ok().filter(|root| hex_encode(&root.name()) == name));
+    for disk in disks.iter().copied() {
+        for file_name in disk.list().await.unwrap_or_default().into_iter().filter(|name| name.starts_with(FILE)) {
+            if let Ok(Some(stored)) = read(disk, &file_name).await
+                && (file_name == FILE || file_name == file_name_of(stored.name()))
+            {
+                found.push(KeyFile { disk, file_name, stored });
+            }
         }
     }
     found
 }
 
+/// Gives each key of a file that an operator has brought from a safe a file of its own, since all else expects that.
+pub(super) async fn split_restored(disks: &[&Disk]) -> Result<(), NodeError> {
+    for file in files(disks).await.into_iter().filter(|file| file.stored.plain_keys().len() > 1) {
+        for key in file.stored.plain_keys() {
+            // It takes the place of a wrapped one, whose service may be lost.
+            write(file.disk, &file_name_of(key.name()), &StoredKey::plain(key)).await?;
+        }
+        write(file.disk, &file.file_name, &file.stored).await?;
+    }
+    Ok(())
+}
+
 /// The key that an operator has put beside the file of `--root-key`, to replace it.
 pub fn read_next(path: &Path) -> Result<RootKey, NodeError> {
-    read_at(&path.with_added_extension("next"))
+    Ok(read_at(&path.with_added_extension("next"))?.remove(0))
 }
 
 /// Whether one of these directories has a key in use.
@@ -101,21 +125,27 @@ pub async fn is_in(data_dirs: &[DataDir]) -> bool {
 }
 
 /// The distinct keys with the directories that hold them, most frequent first, and the error of a damaged copy.
-async fn counted<'a>(disks: &[&'a Disk]) -> (Vec<(RootKey, Vec<&'a Disk>)>, Option<NodeError>) {
-    let mut found: Vec<(RootKey, Vec<&Disk>)> = Vec::new();
+async fn counted<'a>(disks: &[&'a Disk]) -> (Vec<(StoredKey, Vec<&'a Disk>)>, Option<NodeError>) {
+    let mut found: Vec<(StoredKey, Vec<&Disk>)> = Vec::new();
     let mut damaged = None;
     for disk in disks.iter().copied() {
-        let root = match read(disk).await {
-            Ok(Some(root)) => root,
+        let stored = match read(disk, FILE).await {
+            Ok(Some(stored)) => stored,
             Ok(None) => continue,
             Err(error) => {
                 damaged = Some(error);
                 continue;
             }
         };
-        match found.iter_mut().find(|(known, _)| known.name() == root.name()) {
-            Some((_, places)) => places.push(disk),
-            None => found.push((root, vec![disk])),
+        match found.iter_mut().find(|(known, _)| known.name() == stored.name()) {
+            Some((known, places)) => {
+                // A new directory must not get the plain form while others are already wrapped.
+                if stored.is_wrapped() {
+                    *known = stored;
+                }
+                places.push(disk);
+            }
+            None => found.push((stored, vec![disk])),
         }
     }
     found.sort_by_key(|(_, places)| std::cmp::Reverse(places.len()));
@@ -123,14 +153,14 @@ async fn counted<'a>(disks: &[&'a Disk]) -> (Vec<(RootKey, Vec<&'a Disk>)>, Opti
 }
 
 /// The root key that more of these directories hold than any other, to be copied to others.
-pub async fn most_held(disks: &[&Disk]) -> Option<RootKey> {
+pub async fn most_held(disks: &[&Disk]) -> Option<StoredKey> {
     let mut found = counted(disks).await.0.into_iter();
-    let (root, places) = found.next()?;
-    found.next().is_none_or(|(_, next)| next.len() < places.len()).then_some(root)
+    let (stored, places) = found.next()?;
+    found.next().is_none_or(|(_, next)| next.len() < places.len()).then_some(stored)
 }
 
 /// The key that most directories hold. A corrupted file can look like a different valid key.
-async fn held(disks: &[&Disk]) -> Result<Option<RootKey>, NodeError> {
+pub async fn held(disks: &[&Disk]) -> Result<Option<StoredKey>, NodeError> {
     let (found, damaged) = counted(disks).await;
     match damaged {
         // Never generate a new key in place of a damaged one.
@@ -142,10 +172,10 @@ async fn held(disks: &[&Disk]) -> Result<Option<RootKey>, NodeError> {
     }
     let place = |places: &[&Disk]| places.first().map(|disk| disk.path().join(FILE)).unwrap_or_default();
     // A directory that missed a replacement has an earlier key, and is brought up to date once the cluster is reached.
-    let kept = if found.len() > 1 { named(disks).await } else { Vec::new() };
-    let are_all_kept = found.iter().all(|(root, _)| kept.iter().any(|other| other.name() == root.name()));
+    let kept = if found.len() > 1 { files(disks).await } else { Vec::new() };
+    let is_kept = |name| kept.iter().any(|file| file.file_name != FILE && file.stored.name() == name);
     if let [(_, most), (_, next), ..] = &found[..]
-        && !are_all_kept
+        && !found.iter().all(|(stored, _)| is_kept(stored.name()))
     {
         let one = place(most);
         let other = place(next);
@@ -162,87 +192,52 @@ async fn held(disks: &[&Disk]) -> Result<Option<RootKey>, NodeError> {
             );
         }
     }
-    Ok(found.into_iter().next().map(|(root, _)| root))
+    Ok(found.into_iter().next().map(|(stored, _)| stored))
 }
 
-/// Ensures that all directories hold the root key. If none has one and `may_make` is set, generates it. Fails on a disk
-/// error, if a key file is damaged, or if the directories hold conflicting keys.
-pub async fn keep(platform: &Platform, disks: &[&Disk], may_make: bool) -> Result<Option<RootKey>, NodeError> {
-    let root = match held(disks).await? {
-        Some(root) => root,
-        None if may_make => drawn(platform),
-        None => return Ok(None),
+/// Ensures that all directories hold the root key. If none has one and `may_make` is set, generates a plain one. Fails on a
+/// disk error, if a key file is damaged, or if the directories hold conflicting keys.
+pub async fn keep(platform: &Platform, disks: &[&Disk], may_make: bool) -> Result<Option<StoredKey>, NodeError> {
+    let Some(stored) = held(disks).await?.or_else(|| may_make.then(|| StoredKey::plain(drawn(platform)))) else {
+        return Ok(None);
     };
+    spread(disks, &stored).await?;
+    Ok(Some(stored))
+}
+
+/// Writes `root-key` where it is missing or damaged.
+async fn spread(disks: &[&Disk], stored: &StoredKey) -> Result<(), NodeError> {
     for disk in disks {
-        match read(disk).await {
-            Ok(None) => write(disk, &root).await?,
+        match read(disk, FILE).await {
+            Ok(None) => write(disk, FILE, stored).await?,
             Ok(Some(_)) => {}
-            Err(error) => match write(disk, &root).await {
+            Err(error) => match write(disk, FILE, stored).await {
                 Ok(()) => tracing::warn!(%error, "the root key is written again from another directory"),
                 Err(error) => tracing::warn!(%error, "the root key is not copied there"),
             },
         }
     }
-    Ok(Some(root))
+    Ok(())
 }
 
-/// Creates the root key of a new cluster, before anything else is stored. Fails on a disk error, or if the key file is
-/// invalid.
-pub async fn found(platform: &Platform, data_dirs: &[DataDir], path: Option<&Path>) -> Result<(), NodeError> {
-    match path {
-        Some(path) => make_at(platform, path),
-        None => keep(platform, &disks(data_dirs), true).await.map(|_| ()),
+/// Creates the root key of a new cluster, before anything else is stored. Fails on a disk error, if the key file is
+/// invalid, or if the service does not wrap the key.
+pub async fn found(platform: &Platform, data_dirs: &[DataDir], source: &KeySource) -> Result<(), NodeError> {
+    if let KeySource::File(path) = source {
+        return make_at(platform, path);
     }
-}
-
-/// Loads the root key at startup. With `is_source` no other node can have one, so a cluster that predates encryption
-/// gets its key here.
-///
-/// Fails on a disk error, if a key file is damaged, if keys conflict, or if the `--root-key` file is missing.
-pub async fn load(
-    platform: &Platform,
-    data_dirs: &[DataDir],
-    path: Option<&Path>,
-    is_source: bool,
-) -> Result<Keyring, NodeError> {
-    let root = match path {
-        Some(path) => {
-            let root = read_at(path)?;
-            match held(&disks(data_dirs)).await? {
-                Some(other) if other.name() != root.name() => {
-                    let text = format!("{} is another key than the one in {FILE} of the directories", path.display());
-                    return Err(NodeError::conflict(text));
-                }
-                Some(_) => tracing::warn!("--root-key is given, and {FILE} is still in a directory beside the data"),
-                None => remove_copies(data_dirs, &root).await,
-            }
-            Some(root)
-        }
-        None => {
-            let is_older = |data_dir: &DataDir| {
-                data_dir.identity.as_ref().is_some_and(|own| own.feature_level < level::ENCRYPTION)
-            };
-            keep(platform, &disks(data_dirs), is_source && data_dirs.iter().any(is_older)).await?
-        }
+    let disks = disks(data_dirs);
+    let stored = match held(&disks).await? {
+        Some(stored) => stored,
+        None => source.stored_form(platform, level::CURRENT, &drawn(platform), false).await?,
     };
-    if root.is_none() {
-        tracing::warn!("there is no {FILE}: encrypted volumes cannot be served by this process's metaserver");
-    }
-    let keyring = with_named(Keyring::new(root), data_dirs).await;
-    path.and_then(|path| read_next(path).ok()).into_iter().for_each(|next| keyring.add(next));
-    Ok(keyring)
-}
-
-/// Adds the keys that the directories keep under their names.
-pub async fn with_named(keyring: Keyring, data_dirs: &[DataDir]) -> Keyring {
-    named(&disks(data_dirs)).await.into_iter().for_each(|root| keyring.add(root));
-    keyring
+    spread(&disks, &stored).await
 }
 
 /// An operator who has moved the key away from the data wants no copy of it there.
-async fn remove_copies(data_dirs: &[DataDir], given: &RootKey) {
+pub(super) async fn remove_copies(disks: &[&Disk], given: &RootKey) {
     let name = copies::name_of_copy(FILE);
-    for disk in disks(data_dirs) {
+    for disk in disks {
         let copy = Secret::new(disk.read_file(&name).await.ok().flatten().unwrap_or_default());
         // If the operator has given a wrong file, this may be the last copy of the right key.
         if copy.expose().starts_with(given.text().expose().trim_end().as_bytes())
@@ -253,17 +248,24 @@ async fn remove_copies(data_dirs: &[DataDir], given: &RootKey) {
     }
 }
 
-fn disks(data_dirs: &[DataDir]) -> Vec<&Disk> {
+pub fn disks(data_dirs: &[DataDir]) -> Vec<&Disk> {
     data_dirs.iter().map(|data_dir| &data_dir.disk).collect()
 }
 
+/// The keys in an operator's file, the one in use first. There is at least one.
 #[expect(clippy::disallowed_methods, reason = "the operator chooses its location")]
-fn read_at(path: &Path) -> Result<RootKey, NodeError> {
-    let failed = |error: std::io::Error| NodeError::conflict(format!("{}: {error}", path.display()));
+pub fn read_at(path: &Path) -> Result<Vec<RootKey>, NodeError> {
+    let failed = |error: &dyn std::fmt::Display| NodeError::conflict(format!("{}: {error}", path.display()));
     let mut text = Secret::new(Vec::with_capacity(FILE_MAX as usize));
     // Bounded, because the path may name a device.
-    File::open(path).and_then(|file| file.take(FILE_MAX).read_to_end(text.expose_mut())).map_err(failed)?;
-    parsed(&Secret::new(platform::text_file::decode(text.expose()).map_err(failed)?.into_bytes()), path)
+    let read = File::open(path).and_then(|file| file.take(FILE_MAX).read_to_end(text.expose_mut()));
+    read.and_then(|_| platform::text_file::decode(text.expose()).map(Secret::new)).map_err(|error| failed(&error))?;
+    let keys = parsed(&text, path)?.plain_keys();
+    if keys.is_empty() {
+        Err(failed(&"this key is wrapped; `bixi kms export-root-key` prints the plain one"))
+    } else {
+        Ok(keys)
+    }
 }
 
 /// Creates the operator's key file unless it exists. A crash leaves the whole file or none, and perhaps an unused
@@ -306,9 +308,9 @@ mod tests {
             std::fs::create_dir(&dir).expect("a directory");
             let path = dir.join("key");
             make_at(&platform, &path).expect("made");
-            let made = read_at(&path).expect("read").name();
+            let made = read_at(&path).expect("read")[0].name();
             make_at(&platform, &path).expect("it is there");
-            assert_eq!(read_at(&path).expect("read").name(), made, "it stays what it was");
+            assert_eq!(read_at(&path).expect("read")[0].name(), made, "it stays what it was");
             assert_eq!(std::fs::metadata(&path).expect("there").permissions().mode() & 0o777, 0o600);
             assert_eq!(std::fs::read_dir(&dir).expect("listed").count(), 1, "no other file is left");
             std::fs::write(&path, b"").expect("cut short");

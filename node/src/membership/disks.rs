@@ -24,6 +24,7 @@ use super::replicas::{ReplicaAction, Replicas};
 use crate::NodeError;
 use crate::certificates::identity_files::IdentityFiles;
 use crate::directories::added::{DirectoryList, FILE};
+use crate::directories::encryption::DiskPolicy;
 use crate::directories::identity::{self, DataDir, Members, OpenError};
 use crate::directories::mounts::KnownMounts;
 use crate::directories::naming::Naming;
@@ -49,6 +50,7 @@ pub struct DirectoryContext {
     /// The root key comes from `--root-key` and is not stored in the directories.
     pub is_root_key_given: bool,
     pub state_dir: Option<StateDir>,
+    pub disk_policy: DiskPolicy,
 }
 
 struct SharedDirectories {
@@ -143,6 +145,7 @@ impl Directories {
         let served = self.data_dirs();
         let knowing = served.iter().map(|data_dir| data_dir.disk.path()).chain(self.state_dir().map(StateDir::path));
         KnownMounts::read(platform, knowing).await.check(platform, path).await?;
+        self.disk_policy().check(platform, path).await?;
         let mut data_dir = identity::open(platform, path).await.map_err(|error| match error {
             OpenError::Disk(error) => error,
             OpenError::Refused(error) => NodeError::conflict(error.text),
@@ -208,7 +211,7 @@ impl Directories {
         }
     }
 
-    /// Reports the disks to the leader, and tells the replicas here whether they are on a sick part.
+    /// Reports the disks to the leader, and tells the replicas here whether they should leave the leadership to others.
     pub async fn heartbeat(&self) -> Result<HeartbeatAck, MetaError> {
         let DirectoryContext { registered_disks, replicas, meta, .. } = &self.0.parts;
         let ack = self.0.vitals.heartbeat(&registered_disks.reported(), proto::level::CURRENT).await?;
@@ -216,7 +219,8 @@ impl Directories {
         let is_sick = |disk| sick_parts.own.verdicts.iter().any(|verdict| verdict.affects(meta.name(), disk));
         for server in replicas.iter().flat_map(Replicas::servers) {
             let replica = server.replica();
-            replica.set_sick(registered_disks.beside_replica(replica.address()).is_some_and(is_sick));
+            let lacks_key = replicas.as_ref().is_some_and(Replicas::await_root_key);
+            replica.set_sick(lacks_key || registered_disks.beside_replica(replica.address()).is_some_and(is_sick));
         }
         Ok(ack)
     }
@@ -270,6 +274,10 @@ impl Directories {
             self.0.parts.platform.clock().sleep(CLOSE_POLL).await;
         }
         dir.close();
+    }
+
+    pub fn disk_policy(&self) -> &DiskPolicy {
+        &self.0.parts.disk_policy
     }
 
     pub fn state_dir(&self) -> Option<&StateDir> {

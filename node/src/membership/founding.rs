@@ -1,7 +1,7 @@
 //! How directories become a cluster or a node of one: by `bixi cluster init`, `bixi cluster join`, or the
 //! first start with `--internal-addr`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use bytes::Bytes;
 use client::meta::MetaClient;
 use platform::Platform;
 use proto::chunk::ListShards;
+use proto::members::JoinNode;
 use proto::roles::Roles;
 use proto::rows::{DiskRow, DiskState};
 use proto::service::Request;
@@ -17,20 +18,24 @@ use rpc::call::CallError;
 use rpc::peers::Peers;
 use types::ids::StoreId;
 
-use super::service::{Token, authority_of, root_key_of};
+use super::handed_keys::HandedKeys;
+use super::service::{Token, authority_of};
 use crate::NodeError;
 use crate::certificates::identity_files::{self, IdentityFiles};
 use crate::certificates::{AUTHORITY_FILE, Authority, FILE, NODE_DAYS, NodeCertificates, is_old};
-use crate::directories::bootstrap::{found_or_join, open_data_dirs};
+use crate::directories::bootstrap::{check_encryption, found_or_join, open_data_dirs};
 use crate::directories::document::{read, write};
+use crate::directories::encryption::DiskPolicy;
 use crate::directories::identity::{self, DataDir, Members};
+use crate::directories::key_source::KeySource;
+use crate::directories::key_store::KeyStore;
 use crate::directories::mounts::KnownMounts;
 use crate::directories::naming::{NODE_FILE, NodeFile};
 use crate::directories::state_dir::StateDir;
-use crate::directories::{incarnation, root_key};
+use crate::directories::{incarnation, node_secrets, root_key};
 
 /// A node's name, address and failure domain, from the command line.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub struct NodeOptions {
     /// Its name; the machine's if none is given.
     pub name: Option<String>,
@@ -41,9 +46,16 @@ pub struct NodeOptions {
     pub rack: String,
     /// The state directory of the server that will run on the directories.
     pub state_dir: Option<StateDir>,
+    pub disk_policy: DiskPolicy,
+    pub key_source: KeySource,
 }
 
 impl NodeOptions {
+    async fn open(&self, platform: &Platform, dirs: &[PathBuf]) -> Result<Vec<DataDir>, NodeError> {
+        check_encryption(platform, dirs, self.state_dir.as_ref(), &self.disk_policy).await?;
+        Ok(open_data_dirs(platform, dirs, self.state_dir.as_ref()).await?.0)
+    }
+
     fn file(&self) -> Result<NodeFile, NodeError> {
         let NodeOptions { name, internal, zone, rack, .. } = self.clone();
         let name = name.or_else(machine_name).unwrap_or_default();
@@ -65,15 +77,15 @@ fn machine_name() -> Option<String> {
 /// Fails if the directories are in use or belong to several clusters, or if a disk fails.
 pub async fn init(platform: &Platform, dirs: &[PathBuf], options: NodeOptions) -> Result<NodeFile, NodeError> {
     let file = options.file()?;
-    let (mut data_dirs, _) = open_data_dirs(platform, dirs, options.state_dir.as_ref()).await?;
+    let mut data_dirs = options.open(platform, dirs).await?;
     if let Some(old) = NodeFile::find(&data_dirs).await? {
         return Err(NodeError::conflict(format!(
             "these directories are node {} of a cluster already; start it with bixi server",
             old.name
         )));
     }
-    found_or_join(platform, &mut data_dirs, None).await?;
-    root_key::load(platform, &data_dirs, None, is_source(&data_dirs)).await?;
+    found_or_join(platform, &mut data_dirs, &options.key_source).await?;
+    KeyStore::load(platform, &data_dirs, &options.key_source, is_source(&data_dirs)).await?;
     certify(platform, &data_dirs, &file).await?;
     KnownMounts::record(platform, &data_dirs, options.state_dir.as_ref()).await;
     Ok(file)
@@ -115,7 +127,7 @@ pub async fn join(
     let cluster = token.cluster()?;
     let secret = token.secret()?;
     let mut file = options.file()?;
-    let (mut data_dirs, _) = open_data_dirs(platform, dirs, options.state_dir.as_ref()).await?;
+    let mut data_dirs = options.open(platform, dirs).await?;
     for data_dir in &data_dirs {
         let is_other = data_dir.identity.as_ref().is_some_and(|own| own.cluster != cluster);
         if is_other || read::<NodeFile>(&data_dir.disk, NODE_FILE).await?.is_some() {
@@ -127,25 +139,37 @@ pub async fn join(
         }
     }
     data_dirs.iter().filter(|data_dir| data_dir.members.is_none()).try_for_each(DataDir::check_new)?;
-    let joined = token.ask(platform, &file.name).await?;
+    let wraps_root_keys = options.key_source.wrapper().is_some();
+    let joined = token.ask(platform, JoinNode { name: file.name.clone(), renews: false, wraps_root_keys }).await?;
     let made: NodeCertificates = serde_json::from_str(&joined.certificates)
         .map_err(|error| NodeError::new(format!("the certificate that came cannot be read: {error}")))?;
-    let root = root_key_of(&joined)?;
+    let root_keys = match HandedKeys::of(&joined)? {
+        Some(handed) => Some(handed.stored(platform, &options.key_source, joined.feature_level).await?),
+        None => None,
+    };
+    // A program that cannot read wrapped keys must refuse the directories.
+    let first_level =
+        if options.key_source.wraps_at(joined.feature_level) { level::WRAPPED_ROOT_KEYS } else { level::FIRST };
     let authority = authority_of(&joined)?;
+    let secrets = BTreeSet::from_iter(joined.node_secrets);
     let known = joined.member_ids.iter().zip(joined.members);
     file.contacts = known.map(|(id, address)| (format!("{id:016x}"), address)).collect();
     let no_founders = Members::of(&BTreeMap::new());
     for data_dir in &mut data_dirs {
         if data_dir.members.is_none() {
-            let fresh = identity::fresh(platform, cluster, secret, level::FIRST, false);
+            let fresh = identity::fresh(platform, cluster, secret, first_level, false);
             identity::write_identity(data_dir, fresh).await?;
             identity::write_members(data_dir, &no_founders).await?;
         }
         incarnation::adopt(data_dir, joined.incarnation).await?;
         write(&data_dir.disk, FILE, &made).await?;
-        if let Some(root) = &root {
-            root_key::write(&data_dir.disk, root).await?;
+        if let Some(keys) = &root_keys {
+            for stored in &keys.former {
+                root_key::write_named(&data_dir.disk, stored).await?;
+            }
+            root_key::write(&data_dir.disk, root_key::FILE, &keys.current).await?;
         }
+        node_secrets::add_to(&data_dir.disk, &secrets).await?;
         if let Some(authority) = &authority {
             write(&data_dir.disk, AUTHORITY_FILE, authority).await?;
         }

@@ -14,7 +14,7 @@ use rpc::peers::Peers;
 use rpc::server::ServerConfig;
 use tokio::sync::OnceCell;
 
-use super::host_credentials::credentials;
+use super::host_credentials::{Applicant, credentials};
 use super::replicas::Replicas;
 use super::service::{NodeService, serve_storage};
 use crate::NodeError;
@@ -33,19 +33,19 @@ pub enum MountIssuer {
 }
 
 impl MountIssuer {
-    pub async fn issue(&self, meta: &MetaClient, host: &str, roles: Roles) -> Result<MountCredentials, NodeError> {
+    pub async fn issue(&self, meta: &MetaClient, applicant: &Applicant) -> Result<MountCredentials, NodeError> {
         let (credentials, standalone) = match self {
-            MountIssuer::Node(node) => (node.host_credentials(host, roles).await?, None),
+            MountIssuer::Node(node) => (node.host_credentials(applicant).await?, None),
             MountIssuer::Dev { cluster, own } => {
                 let missing = || NodeError::new("the cluster's certificates are missing; restart `bixi dev`");
                 let authority: Authority = document::read(cluster, AUTHORITY_FILE).await?.ok_or_else(missing)?;
                 let held: NodeCertificates = document::read(own, certificates::FILE).await?.ok_or_else(missing)?;
-                (credentials(meta, &authority, &held.authorities, host, roles)?, None)
+                (credentials(meta, &authority, &held.authorities, applicant)?, None)
             }
             MountIssuer::Standalone { replicas, stores, port } => {
                 let open = || open_port(meta.peers(), replicas.clone(), Rc::clone(stores));
                 let (address, authority) = port.get_or_try_init(open).await?;
-                (credentials(meta, authority, &authority.certificate, host, roles)?, Some(address.clone()))
+                (credentials(meta, authority, &authority.certificate, applicant)?, Some(address.clone()))
             }
         };
         Ok(MountCredentials { credentials, standalone })

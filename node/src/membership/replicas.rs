@@ -133,6 +133,11 @@ impl Replicas {
         &self.0.peers
     }
 
+    /// Whether the replicas here could not wrap keys, because the root key is not unwrapped yet.
+    pub(super) fn await_root_key(&self) -> bool {
+        self.0.keyring.is_awaiting()
+    }
+
     pub fn servers(&self) -> Vec<MetaServer> {
         self.0.running.borrow().iter().map(SupervisedReplica::server).collect()
     }

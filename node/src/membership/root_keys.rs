@@ -8,18 +8,18 @@
 //!
 //! No step deletes a key, so after an interruption everything can still be read, and the command can be repeated.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use client::meta::{MetaClient, MetaError};
 use crypto::envelope::RootKey;
 use crypto::hash::hex_encode;
-use metaserver::server::keyring::Keyring;
-use platform::worker::{Next, Problem, StepResult, Worker};
 use proto::ask;
 use proto::operations::Body;
+use proto::protection::{KeyHolder, RootKeyReport};
 use proto::root_key::{AddRootKey, UseRootKey};
 use proto::rows::ClusterRow;
 use proto::service::Request;
@@ -28,22 +28,24 @@ use types::ids::{Partition, StoreId};
 
 use super::disks::Directories;
 use crate::NodeError;
+use crate::directories::key_source::KeySource;
+use crate::directories::key_store::{KeyStore, feature_level};
 use crate::directories::root_key;
 
-const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// A node may have to ask its key service twice.
+const CALL_TIMEOUT: Duration = Duration::from_secs(25);
 /// How long the command waits for the leader to wrap all keys anew, and how often it looks.
 const REWRAP_PATIENCE: Duration = Duration::from_secs(45);
 const REWRAP_POLL: Duration = Duration::from_millis(200);
-const FOLLOW_PERIOD: Duration = Duration::from_secs(2);
 
 /// The root keys of this process, and where it keeps them. Cheap to clone.
 #[derive(Clone)]
 pub struct RootKeys {
     pub meta: MetaClient,
     pub directories: Directories,
-    pub keyring: Keyring,
-    /// `--root-key`. The operator's keys are neither written nor sent to other nodes.
-    pub given: Option<PathBuf>,
+    pub store: KeyStore,
+    /// The name in the cluster's row, as it was last read.
+    pub in_use: Rc<RefCell<Vec<u8>>>,
 }
 
 /// The names of the keys of a rotation, in hex.
@@ -54,19 +56,28 @@ pub struct Rotated {
 
 impl RootKeys {
     /// The key that the cluster uses, if this process has it.
-    pub(super) async fn current(&self) -> Result<Option<RootKey>, NodeError> {
-        Ok(self.keyring.current(&self.cluster().await?))
+    pub async fn current(&self) -> Result<Option<RootKey>, NodeError> {
+        self.cluster().await?;
+        Ok(self.last_current())
+    }
+
+    /// As [`RootKeys::current`], without asking the leader.
+    fn last_current(&self) -> Option<RootKey> {
+        self.store.keyring().named_or_first(&self.in_use.borrow())
     }
 
     /// Replaces the key here and on the nodes at `others`. Returns when nothing is wrapped by the old key any more.
     /// Fails if a node does not respond or cannot store the key; the old key then stays in use.
     pub async fn rotate(&self, others: &BTreeSet<String>, is_dry_run: bool) -> Result<Rotated, NodeError> {
-        let lacking = || NodeError::conflict("this node does not have the root encryption key; ask another node");
+        let lacking = || {
+            let why = self.store.problem().unwrap_or_else(|| "ask another node".to_owned());
+            NodeError::conflict(format!("this node does not have the root encryption key; {why}"))
+        };
         let previous = self.current().await?.ok_or_else(lacking)?;
         self.check_keyring().await?;
-        let (new, text) = match &self.given {
-            Some(path) => (read_next(path)?, String::new()),
-            None => {
+        let (new, text) = match self.store.source() {
+            KeySource::File(path) => (read_next(path)?, String::new()),
+            _ => {
                 let new = root_key::drawn(self.meta.platform());
                 (new.clone(), new.text().expose().clone())
             }
@@ -76,8 +87,13 @@ impl RootKeys {
                         put a new key in the .next file on every node";
             return Err(NodeError::conflict(text));
         }
-        let mut ask =
-            AddRootKey { name: new.name().to_vec(), text, replaces: previous.name().to_vec(), is_dry_run: true };
+        let mut ask = AddRootKey {
+            name: new.name().to_vec(),
+            text,
+            replaces: previous.name().to_vec(),
+            is_dry_run: true,
+            must_be_wrapped: self.wraps(),
+        };
         self.add_everywhere(others, &ask).await?;
         if !is_dry_run {
             ask.is_dry_run = false;
@@ -98,7 +114,7 @@ impl RootKeys {
         let volumes =
             volumes.into_iter().filter_map(|row| Some((format!("volume {}", row.name), row.encryption?.root)));
         let mut all = volumes.chain(kms_keys.into_iter().map(|row| (format!("the key {}", row.name), row.root)));
-        match all.find(|(_, root)| !root.is_empty() && self.keyring.named(root).is_none()) {
+        match all.find(|(_, root)| !root.is_empty() && self.store.keyring().named(root).is_none()) {
             Some((what, root)) => Err(NodeError::conflict(format!(
                 "{what} is encrypted under root key {}, which this node lacks; put that key back and restart the node",
                 hex_encode(&root)
@@ -127,53 +143,43 @@ impl RootKeys {
 
     /// Keeps a further key, durably.
     pub(super) async fn add(&self, ask: &AddRootKey) -> Result<(), NodeError> {
-        let previous = self.keyring.named(&ask.replaces);
-        let previous =
-            previous.ok_or_else(|| NodeError::conflict("it lacks the key in use; put back its file `root-key`"))?;
-        let new = match &self.given {
+        let previous = self.store.keyring().named(&ask.replaces).ok_or_else(|| {
+            let why = self.store.problem().unwrap_or_else(|| "put back its file `root-key`".to_owned());
+            NodeError::conflict(format!("it lacks the key in use; {why}"))
+        })?;
+        let data_dirs = self.directories.data_dirs();
+        let source = self.store.source();
+        let new = match source {
             // With a key both in `--root-key` and in the directories, the next start would find two different keys.
-            Some(_) if root_key::is_in(&self.directories.data_dirs()).await => {
+            KeySource::File(_) if root_key::is_in(&data_dirs).await => {
                 return Err(NodeError::conflict("it has --root-key, and `root-key` is still in its data directories"));
             }
-            Some(path) => read_next(path)?,
-            None => RootKey::parse(ask.text.as_bytes())
+            _ if ask.must_be_wrapped && !self.wraps() => {
+                return Err(NodeError::conflict(
+                    "it would store the key plain; give it --key-service or --key-command too",
+                ));
+            }
+            KeySource::File(path) => read_next(path)?,
+            _ => RootKey::parse(ask.text.as_bytes())
                 .map_err(|_| NodeError::conflict("it lacks --root-key, which must be given on all nodes or on none"))?,
         };
         if new.name()[..] != ask.name[..] {
             return Err(NodeError::conflict("its .next file holds another key; all nodes need the same"));
         }
         if ask.is_dry_run {
-            return Ok(());
+            return source.stored_form(self.meta.platform(), feature_level(&data_dirs), &new, false).await.map(drop);
         }
-        self.keep(&previous).await?;
-        self.keep(&new).await
+        self.store.keep(&data_dirs, &previous, true).await?;
+        self.store.keep(&data_dirs, &new, !ask.must_be_wrapped).await
     }
 
-    /// Succeeds if one directory has the key: a dead disk must not stop a rotation.
-    pub(super) async fn keep(&self, root: &RootKey) -> Result<(), NodeError> {
-        if self.given.is_none() {
-            let mut written = Err(NodeError::new("there is no directory"));
-            for data_dir in self.directories.data_dirs() {
-                let here = root_key::write_named(&data_dir.disk, root).await;
-                written = written.or(here);
-            }
-            written?;
-        }
-        self.keyring.add(root.clone());
-        Ok(())
-    }
-
-    /// Makes `current` the `root-key` of every directory. One that fails does not hold the others up.
+    /// Makes `current` the `root-key` of every directory.
     pub(super) async fn follow(&self, current: &RootKey) -> Result<(), NodeError> {
-        let mut result = Ok(());
-        for data_dir in self.directories.data_dirs().into_iter().filter(|_| self.given.is_none()) {
-            let _one = self.directories.changing().await;
-            result = result.and(root_key::replace(&data_dir.disk, &self.keyring.all(), current).await);
-        }
-        result
+        let _one = self.directories.changing().await;
+        self.store.follow(&self.directories.data_dirs(), current).await
     }
 
-    async fn wait_until_rewrapped(&self) -> Result<(), NodeError> {
+    pub(super) async fn wait_until_rewrapped(&self) -> Result<(), NodeError> {
         let clock = self.meta.platform().clock();
         let deadline = clock.now() + REWRAP_PATIENCE;
         while self.cluster().await?.rewrap_round.is_some() {
@@ -187,13 +193,34 @@ impl RootKeys {
         Ok(())
     }
 
-    async fn cluster(&self) -> Result<ClusterRow, NodeError> {
-        Ok(self.meta.query(ask::Cluster).await.map_err(failed)?.unwrap_or_default())
+    pub(super) async fn cluster(&self) -> Result<ClusterRow, NodeError> {
+        let cluster = self.meta.query(ask::Cluster).await.map_err(failed)?.unwrap_or_default();
+        self.in_use.replace(cluster.root_key.clone());
+        Ok(cluster)
     }
 
-    /// The worker that brings the directories up to date after a rotation.
-    pub fn follower(self) -> impl Worker {
-        RootKeyFollower { keys: self, written: None }
+    /// What the health report says.
+    pub fn report(&self) -> RootKeyReport {
+        let current = self.last_current();
+        let current = current.as_ref();
+        let (holder, source) = match self.store.source() {
+            KeySource::Directories => (KeyHolder::Directories, String::new()),
+            KeySource::File(path) => (KeyHolder::File, path.display().to_string()),
+            KeySource::Wrapper { wrapper, .. } => (wrapper.holder(), wrapper.location()),
+        };
+        RootKeyReport {
+            holder: holder.into(),
+            source,
+            name: current.map(|key| hex_encode(&key.name())).unwrap_or_default(),
+            problem: self.store.problem().unwrap_or_default(),
+            has_lain_plain: self.wraps() && current.is_some_and(|key| !self.store.was_always_wrapped(key)),
+            awaits_level: self.store.source().wrapper().is_some() && !self.wraps(),
+        }
+    }
+
+    /// Whether this process stores its keys only wrapped.
+    pub(super) fn wraps(&self) -> bool {
+        self.store.wraps_in(&self.directories.data_dirs())
     }
 }
 
@@ -207,39 +234,4 @@ fn read_next(path: &std::path::Path) -> Result<RootKey, NodeError> {
 
 fn failed(error: MetaError) -> NodeError {
     NodeError::new(error.to_string())
-}
-
-struct RootKeyFollower {
-    keys: RootKeys,
-    /// The name of the key that all directories were last found with, and their paths.
-    written: Option<(String, Vec<PathBuf>)>,
-}
-
-impl Worker for RootKeyFollower {
-    fn name(&self) -> String {
-        "root-key".to_owned()
-    }
-
-    fn state(&self) -> String {
-        self.written
-            .as_ref()
-            .map_or_else(|| "watching".to_owned(), |(name, _)| format!("the directories have key {name}"))
-    }
-
-    async fn step(&mut self) -> StepResult {
-        if self.keys.keyring.all().len() > 1
-            && let Ok(Some(current)) = self.keys.current().await
-        {
-            let paths =
-                self.keys.directories.data_dirs().iter().map(|data_dir| data_dir.disk.path().to_owned()).collect();
-            let wanted = Some((hex_encode(&current.name()), paths));
-            if self.written != wanted {
-                self.keys.follow(&current).await.map_err(|error| {
-                    Problem::new("a directory has an earlier root encryption key", error, FOLLOW_PERIOD)
-                })?;
-                self.written = wanted;
-            }
-        }
-        Ok(Next::After(FOLLOW_PERIOD))
-    }
 }

@@ -12,8 +12,11 @@
 //! any point the nodes still trust each other, and the command can be repeated. Nodes are always contacted in the same
 //! order, so the first one refuses a concurrent rotation. Hosts that attach volumes learn of the change from heartbeat
 //! replies and fetch new certificates between the phases.
+//!
+//! Invariant: only the nodes that were known before the first phase get the new authority. One that appears later may have joined
+//! with a thief's token.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -48,83 +51,101 @@ fn trusted(step: u32, held: &str, new: &str) -> String {
     }
 }
 
+/// The names of nodes, by their addresses.
+pub type Nodes = BTreeMap<String, String>;
+
 impl NodeService {
-    /// Rotates the authority on all nodes, in about 20 seconds, and returns the number of nodes. If a node fails a
-    /// phase, the error names that node.
-    pub async fn exchange_authority(&self) -> Result<usize, NodeError> {
-        let new = Authority::new(&self.platform, self.cluster.0)?;
-        let text = serde_json::to_string(&new).map_err(|error| NodeError::new(error.to_string()))?;
-        let mut taking_part = BTreeSet::new();
+    /// Rotates the authority on these nodes, in about 20 seconds. Fails if one of them fails a phase, or if a further node has
+    /// appeared meanwhile; the error names it.
+    pub async fn exchange_authority(&self, nodes: &Nodes) -> Result<(), NodeError> {
+        let new = self.draw_authority()?;
         for step in [exchange::ASK, exchange::TRUST, exchange::SIGN, exchange::FORGET] {
             if step > exchange::TRUST {
                 self.platform.clock().sleep(PAUSE).await;
             }
-            let nodes = self.nodes().await?;
-            // A node that joined just before the rotation and has started since first catches up on the missed phases.
-            for address in nodes.iter().filter(|_| step > exchange::TRUST) {
-                for missed in exchange::TRUST..step {
-                    if !taking_part.contains(address) {
-                        self.send_step(address, &text, missed).await?;
-                    }
-                }
+            for address in nodes.keys() {
+                self.send_step(address, &new, step).await.map_err(|why| {
+                    NodeError::conflict(format!(
+                        "{address} does not exchange its authority: {why}. All nodes still trust each other; give the command \
+                         again in a minute, when each of them answers, or remove those that are gone"
+                    ))
+                })?;
             }
-            for address in &nodes {
-                self.send_step(address, &text, step).await?;
-            }
-            taking_part.extend(nodes);
         }
-        Ok(taking_part.len())
+        match self.nodes().await?.into_iter().find(|(address, _)| !nodes.contains_key(address)) {
+            None => Ok(()),
+            Some((address, name)) => Err(NodeError::conflict(format!(
+                "the authority is exchanged, but node {name} at {address} has appeared meanwhile, and is shut out. Run `bixi \
+                 cluster remove {name} --lost --yes`. If it is yours, let it join again with empty directories"
+            ))),
+        }
     }
 
-    /// Returns how many nodes would take part. Fails if the metaserver does not respond.
-    pub async fn count_nodes(&self) -> Result<usize, NodeError> {
-        Ok(self.nodes().await?.len())
+    /// Checks that each node could take part in a rotation, and changes nothing.
+    pub(super) async fn require_all_ready(&self, nodes: &Nodes) -> Result<(), NodeError> {
+        let unused = self.draw_authority()?;
+        for (address, name) in nodes {
+            self.send_step(address, &unused, exchange::ASK).await.map_err(|why| {
+                NodeError::conflict(format!(
+                    "nothing was changed, because node {name} at {address} does not take part: {why}. If it is down, start it. \
+                     If it is stolen or gone, run `bixi cluster remove {name} --lost --yes`"
+                ))
+            })?;
+        }
+        Ok(())
+    }
+
+    fn draw_authority(&self) -> Result<String, NodeError> {
+        let new = Authority::new(&self.platform, self.cluster.0)?;
+        serde_json::to_string(&new).map_err(|error| NodeError::new(error.to_string()))
     }
 
     /// Returns the addresses of the other nodes, including those that are down. Fails if the metaserver does not
     /// respond.
     pub async fn other_nodes(&self) -> Result<BTreeSet<String>, NodeError> {
-        let mut nodes = self.nodes().await?;
-        nodes.remove(&self.file.internal);
+        Ok(self.nodes().await?.into_keys().filter(|address| *address != self.file.internal).collect())
+    }
+
+    /// The nodes of the cluster, including those that are down. Fails if the metaserver does not respond.
+    pub async fn nodes(&self) -> Result<Nodes, NodeError> {
+        let disks = self.meta.query(ask::Disks).await.map_err(|error| NodeError::new(error.to_string()))?;
+        let in_use = |row: &DiskRow| row.state() == DiskState::In;
+        let present: BTreeSet<&String> =
+            disks.iter().filter(|disk| in_use(&disk.row)).map(|disk| &disk.row.node).collect();
+        // A node that has been down until all its disks count as lost may still return, so it must take part.
+        let counts = |row: &&DiskRow| in_use(row) || !row.removed && !present.contains(&row.node);
+        let rows = || disks.iter().map(|disk| &disk.row);
+        let mut nodes = Nodes::from_iter(rows().filter(counts).map(|row| (row.address.clone(), row.node.clone())));
+        nodes.insert(self.file.internal.clone(), self.file.name.clone());
+        for replica in self.group().await?.values() {
+            let address = split_address(replica).0;
+            // A node that was removed may be a stolen one, whose replica has not left the group yet.
+            if !rows().any(|row| row.address == address) {
+                nodes.entry(address.to_owned()).or_insert_with(|| address.to_owned());
+            }
+        }
         Ok(nodes)
     }
 
-    /// Where the nodes of the cluster are reached, in order.
-    async fn nodes(&self) -> Result<BTreeSet<String>, NodeError> {
-        let disks = self.meta.query(ask::Disks).await.map_err(|error| NodeError::new(error.to_string()))?;
-        let in_use = |row: &DiskRow| row.state() == DiskState::In;
-        let present: BTreeSet<String> =
-            disks.iter().filter(|disk| in_use(&disk.row)).map(|disk| disk.row.node.clone()).collect();
-        // A node that has been down until all its disks count as lost may still return, so it must take part.
-        let counts = |row: &DiskRow| in_use(row) || !row.removed && !present.contains(&row.node);
-        let stores = disks.into_iter().filter(|disk| counts(&disk.row)).map(|disk| disk.row.address);
-        let replicas = self.group().await?.into_values().map(|address| split_address(&address).0.to_owned());
-        Ok(stores.chain(replicas).chain([self.file.internal.clone()]).collect())
+    /// The error says why the node has not taken the step.
+    async fn send_step(&self, address: &str, authority: &str, step: u32) -> Result<(), String> {
+        let ask = ExchangeAuthority { authority: authority.to_owned(), step };
+        if address == self.file.internal {
+            return self.take_step(&ask).await.map_err(|error| error.text);
+        }
+        self.send_until_answered(address, Request::ExchangeAuthority(ask)).await
     }
 
-    async fn send_step(&self, address: &str, authority: &str, step: u32) -> Result<(), NodeError> {
-        let ask = ExchangeAuthority { authority: authority.to_owned(), step };
-        let failed = |why: String| {
-            let text = format!(
-                "{address} does not exchange its authority: {why}. All nodes still trust each other; give the command \
-                 again in a minute, when each of them answers, or remove those that are gone"
-            );
-            NodeError::conflict(text)
-        };
-        if address == self.file.internal {
-            return self.take_step(&ask).await.map_err(|error| failed(error.text));
-        }
+    /// Sends a request that can be repeated, also to a node that is just starting.
+    pub(super) async fn send_until_answered(&self, address: &str, request: Request) -> Result<(), String> {
         let peers = self.meta.peers();
         let clock = self.platform.clock();
         let deadline = clock.now() + TIMEOUT;
         loop {
-            let request = Request::ExchangeAuthority(ask.clone());
-            let called = peers.call(address, StoreId(0), peers.new_request(), request, Bytes::new(), TIMEOUT).await;
-            match called {
+            match peers.call(address, StoreId(0), peers.new_request(), request.clone(), Bytes::new(), TIMEOUT).await {
                 Ok(_) => return Ok(()),
-                Err(CallError::Refused(failure)) => return Err(failed(failure.text)),
-                Err(error) if clock.now() >= deadline => return Err(failed(error.to_string())),
-                // The node may be starting. Phases are idempotent, so retry.
+                Err(CallError::Refused(failure)) => return Err(failure.text),
+                Err(error) if clock.now() >= deadline => return Err(error.to_string()),
                 Err(_) => clock.sleep(TRY_AGAIN).await,
             }
         }

@@ -19,9 +19,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use client::meta::MetaClient;
-use crypto::envelope::RootKey;
 use crypto::hash::hex_encode;
 use platform::Platform;
+use platform::injected::InjectedBug;
 use platform::tls::MutualTls;
 use platform::worker::{Next, Problem, StepResult, Worker};
 use proto::ask;
@@ -35,6 +35,9 @@ use types::ids::{ClusterId, StoreId};
 
 use super::discovery;
 use super::disks::Directories;
+use super::handed_keys::HandedKeys;
+use super::host_credentials::{self, Applicant};
+use super::node_secrets;
 use super::replicas::Replicas;
 use super::root_keys::RootKeys;
 use super::rotation_state::RotationState;
@@ -88,8 +91,8 @@ impl Token {
         secret_of(&self.secret).ok_or_else(|| NodeError { text: "the token is altered".into(), exit: 2 })
     }
 
-    /// Requests to join as node `name`. Fails with the cause if the issuing node cannot be reached or refuses.
-    pub async fn ask(&self, platform: &Platform, name: &str) -> Result<NodeJoined, NodeError> {
+    /// Requests to join. Fails with the cause if the issuing node cannot be reached or refuses.
+    pub async fn ask(&self, platform: &Platform, ask: JoinNode) -> Result<NodeJoined, NodeError> {
         let cluster = self.cluster()?;
         let held = &self.certificates;
         let tls = MutualTls::new(
@@ -100,7 +103,7 @@ impl Token {
         )
         .map_err(|error| NodeError::new(format!("the token's certificate: {error}")))?;
         let peers = Peers::secured(platform.clone(), cluster, self.secret()?.to_vec(), Some(tls));
-        ask_for_certificate(&peers, &self.address, name, false).await.map_err(|error| {
+        ask_for_certificate(&peers, &self.address, ask).await.map_err(|error| {
             let ends = platform.clock().unix_ms() / 1000 > held.ends;
             let hint = match (ends, error.exit) {
                 (true, _) => "the token has expired; get another one with `bixi cluster token`; ",
@@ -112,8 +115,8 @@ impl Token {
     }
 }
 
-async fn ask_for_certificate(peers: &Peers, address: &str, name: &str, renews: bool) -> Result<NodeJoined, NodeError> {
-    let ask = Request::JoinNode(JoinNode { name: name.to_owned(), renews });
+async fn ask_for_certificate(peers: &Peers, address: &str, ask: JoinNode) -> Result<NodeJoined, NodeError> {
+    let ask = Request::JoinNode(ask);
     let called = peers.call(address, StoreId(0), peers.new_request(), ask, Bytes::new(), ASK_TIMEOUT).await;
     match called.map(|reply| reply.answer) {
         Ok(Answer::NodeJoined(joined)) => Ok(joined),
@@ -184,15 +187,6 @@ pub struct NodeService {
     pub host_renewals: Rc<OnceCell<Handler>>,
 }
 
-/// The root key that came with a certificate, if one did.
-pub fn root_key_of(joined: &NodeJoined) -> Result<Option<RootKey>, NodeError> {
-    if joined.root_key.is_empty() {
-        return Ok(None);
-    }
-    let parsed = RootKey::parse(joined.root_key.as_bytes());
-    parsed.map(Some).map_err(|error| NodeError::new(format!("the root key that came: {error}")))
-}
-
 /// The cluster's authority that came with a certificate; older nodes give none.
 pub fn authority_of(joined: &NodeJoined) -> Result<Option<Authority>, NodeError> {
     if joined.authority.is_empty() {
@@ -224,13 +218,26 @@ impl NodeService {
             Box::pin(async move {
                 match &call.body {
                     Request::JoinNode(ask) => {
-                        return this.admit_node(ask).await.unwrap_or_else(|failure| Reply::of(Answer::Failed(failure)));
+                        let admitted = this.admit_node(ask, call.roles).await;
+                        return admitted.unwrap_or_else(|failure| Reply::of(Answer::Failed(failure)));
                     }
                     Request::ExchangeAuthority(ask) => return this.exchange_step(ask).await,
                     Request::AddRootKey(ask) => {
                         return match this.root_keys.add(ask).await {
                             Ok(()) => Reply::of(Answer::Done(Default::default())),
                             Err(error) => Reply::failed(class::GIVE_UP, code::CONFLICT, error.text),
+                        };
+                    }
+                    Request::AddNodeSecret(secret) => {
+                        return match node_secrets::keep(&this.directories, &this.meta, [secret.clone()]).await {
+                            Ok(()) => Reply::of(Answer::Done(Default::default())),
+                            Err(error) => Reply::failed(class::GIVE_UP, code::CONFLICT, error.text),
+                        };
+                    }
+                    Request::HasRootKey(ask) => {
+                        return match this.root_keys.store.keyring().named_or_first(&ask.name) {
+                            Some(_) => Reply::of(Answer::Done(Default::default())),
+                            None => Reply::failed(class::GIVE_UP, code::CONFLICT, "this node lacks the root key"),
                         };
                     }
                     Request::ForwardVolume(_) => {
@@ -266,15 +273,38 @@ impl NodeService {
         })
     }
 
-    async fn admit_node(&self, ask: &JoinNode) -> Result<Reply, Failure> {
+    /// Fails while a newcomer would be handed secrets that are meant to shut a thief out.
+    ///
+    /// A node that trusts two authorities may sign with the new one, while its caller has only a certificate of the old. That is
+    /// read from its files, so it also holds after a restart or an interruption.
+    async fn require_no_rotation(&self, is_member: bool) -> Result<(Authority, String), NodeError> {
+        if !is_member && node_secrets::sealing_row(&self.meta).await?.rotation.is_some() {
+            return Err(NodeError::conflict(
+                "the cluster's secrets are being rotated, so no node can join. If `bixi cluster rotate-secrets` has been \
+                 interrupted, run it again. Then get a new token",
+            ));
+        }
+        let (authority, trusted) = self.authority_here().await?;
+        let trusts_others =
+            trusted != authority.certificate && !self.platform.injected(InjectedBug::JoinDuringRotation);
+        if trusts_others || self.exchange.is_on(self.platform.clock().now()) {
+            return Err(NodeError::conflict(
+                "the cluster's authority is being exchanged; join in a minute, with a new token. If that has been interrupted, \
+                 run `bixi cluster rotate-certificates --authority` again",
+            ));
+        }
+        Ok((authority, trusted))
+    }
+
+    async fn admit_node(&self, ask: &JoinNode, caller: Roles) -> Result<Reply, Failure> {
         let refused = |code: u32, text: String| Failure::new(class::GIVE_UP, code, text);
         let other = |error: &dyn std::fmt::Display| refused(code::OTHER, error.to_string());
-        let (authority, trusted) = self.authority_here().await.map_err(|error| refused(code::CONFLICT, error.text))?;
-        // Joins are refused during a rotation. This also keeps a caller with only a certificate of the old authority
-        // from obtaining the new authority.
-        if self.exchange.is_on(self.platform.clock().now()) {
-            return Err(refused(code::CONFLICT, "the cluster's authority is being exchanged; join in a minute".into()));
+        let of_node =
+            |error: NodeError| refused(if error.exit == 1 { code::OTHER } else { code::CONFLICT }, error.text);
+        if ask.renews && !caller.meets(Roles::META) {
+            return Err(refused(code::NOT_PERMITTED, "a token allows a join, and no renewal".into()));
         }
+        let (authority, trusted) = self.require_no_rotation(ask.renews).await.map_err(of_node)?;
         let file = NodeFile { name: ask.name.clone(), ..self.file.clone() };
         file.check().map_err(|error| refused(code::BAD_REQUEST, error.text))?;
         let disks = self.meta.query(ask::Disks).await.map_err(|error| other(&error))?;
@@ -293,20 +323,25 @@ impl NodeService {
         let certificates = serde_json::to_string(&made).map_err(|error| other(&error))?;
         let group = self.group().await.map_err(|error| other(&error))?;
         let (member_ids, members) = group.into_iter().unzip();
-        tracing::info!(node = %ask.name, renews = ask.renews, "a node was given a certificate");
-        let root = self.root_keys.current().await.map_err(|error| other(&error))?;
-        let root = root.filter(|_| self.root_keys.given.is_none());
-        let root_key = root.map_or_else(String::new, |root| root.text().expose().clone());
-        let authority = serde_json::to_string(&authority).map_err(|error| other(&error))?;
-        let incarnation = self.meta.peers().incarnation().own();
-        Ok(Reply::of(Answer::NodeJoined(NodeJoined {
+        let mut answer = NodeJoined {
             certificates,
             member_ids,
             members,
-            root_key,
-            authority,
-            incarnation,
-        })))
+            authority: serde_json::to_string(&authority).map_err(|error| other(&error))?,
+            incarnation: self.meta.peers().incarnation().own(),
+            ..NodeJoined::default()
+        };
+        self.root_keys.hand_out(ask, &mut answer).await.map_err(of_node)?;
+        answer.node_secrets = Vec::from_iter(self.meta.peers().node_secrets().all());
+        // The queries above may have waited for so long that the keys are those of a rotation.
+        if self.require_no_rotation(ask.renews).await.map_err(of_node)?.0.serial != authority.serial {
+            return Err(refused(
+                code::CONFLICT,
+                "the cluster's authority has just been exchanged; get a new token".into(),
+            ));
+        }
+        tracing::info!(node = %ask.name, renews = ask.renews, "a node was given a certificate");
+        Ok(Reply::of(Answer::NodeJoined(answer)))
     }
 
     /// Issues a join token that is valid for `days`. Fails if this node does not have the authority's key.
@@ -337,9 +372,9 @@ impl NodeService {
 
     /// Issues the credentials with which a host attaches volumes or mounts trees. Fails if this node does not have the
     /// authority's key.
-    pub async fn host_credentials(&self, host: &str, roles: Roles) -> Result<HostCredentials, NodeError> {
+    pub async fn host_credentials(&self, applicant: &Applicant) -> Result<HostCredentials, NodeError> {
         let (authority, trusted) = self.authority_here().await?;
-        let credentials = super::host_credentials::credentials(&self.meta, &authority, &trusted, host, roles)?;
+        let credentials = host_credentials::credentials(&self.meta, &authority, &trusted, applicant)?;
         Ok(HostCredentials { addresses: self.group().await?.into_values().collect(), ..credentials })
     }
 
@@ -349,9 +384,13 @@ impl NodeService {
         CertificateRenewal { node: self, has_waited: false, last: None }
     }
 
-    /// The key may have been replaced between this node's join and its first start.
-    async fn lacks_root_key(&self) -> Result<bool, NodeError> {
-        Ok(self.root_keys.given.is_none() && self.root_keys.current().await?.is_none())
+    /// Without its node secret a node can authenticate no request. So one that has lost it fetches it before it serves any.
+    pub async fn fetch_missing_node_secret(&self) {
+        if node_secrets::is_missing(&self.meta).await.unwrap_or(false)
+            && let Err(error) = self.renew_if_old().await
+        {
+            tracing::error!(%error, "no other node has given this one the node secret that it lacks");
+        }
     }
 
     async fn renew_if_old(&self) -> Result<(), NodeError> {
@@ -369,8 +408,9 @@ impl NodeService {
             self.install_certificates(&data_dirs, &made).await?;
         }
         drop(turn);
-        let lacks_root = self.lacks_root_key().await?;
-        if authority.is_some() && !lacks_root {
+        // The key may have been replaced between this node's join and its first start.
+        let lacks_root = self.root_keys.is_missing().await?;
+        if authority.is_some() && !lacks_root && !node_secrets::is_missing(&self.meta).await? {
             return Ok(());
         }
         let disks = self.meta.query(ask::Disks).await.map_err(|error| NodeError::new(error.to_string()))?;
@@ -379,15 +419,20 @@ impl NodeService {
         nodes.dedup();
         let mut last = NodeError::new("no other node is known");
         for address in nodes.into_iter().filter(|address| *address != self.file.internal) {
-            match ask_for_certificate(self.meta.peers(), &address, &self.file.name, true).await {
+            let wraps_root_keys = self.root_keys.store.source().wrapper().is_some();
+            let ask = JoinNode { name: self.file.name.clone(), renews: true, wraps_root_keys };
+            match ask_for_certificate(self.meta.peers(), &address, ask).await {
+                Ok(joined) if lacks_root && joined.root_key.is_empty() && authority.is_some() => {
+                    last = NodeError::new(format!("{address} does not hand out the root key"));
+                }
                 Ok(joined) => {
                     let made: NodeCertificates = serde_json::from_str(&joined.certificates)
                         .map_err(|error| NodeError::new(format!("{address}: {error}")))?;
                     // Store the root key first: a node with the authority but no root key would generate a new one.
-                    if let Some(root) = root_key_of(&joined)?.filter(|_| lacks_root) {
-                        self.root_keys.keep(&root).await?;
-                        _ = self.root_keys.follow(&root).await;
+                    if let Some(handed) = HandedKeys::of(&joined)?.filter(|_| lacks_root) {
+                        self.root_keys.take(&handed).await?;
                     }
+                    node_secrets::keep(&self.directories, &self.meta, joined.node_secrets.clone()).await?;
                     if let Some(authority) = authority_of(&joined)? {
                         identity_files::put(&data_dirs, AUTHORITY_FILE, &authority).await?;
                     }
@@ -430,7 +475,7 @@ impl Worker for CertificateRenewal {
     }
 
     async fn step(&mut self) -> StepResult {
-        if !std::mem::replace(&mut self.has_waited, true) && !self.node.lacks_root_key().await.unwrap_or(false) {
+        if !std::mem::replace(&mut self.has_waited, true) && !self.node.root_keys.is_missing().await.unwrap_or(false) {
             return Ok(Next::After(RENEW_FIRST));
         }
         if let Err(error) = self.last.insert(self.node.renew_if_old().await) {

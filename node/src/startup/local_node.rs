@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use metaserver::server::keyring::Keyring;
 use platform::Platform;
 use platform::net::Listener;
 use platform::tls::MutualTls;
@@ -16,12 +15,15 @@ use super::emptied;
 use crate::NodeError;
 use crate::certificates::{self, NodeCertificates, identity_files};
 use crate::directories::added::DirectoryList;
-use crate::directories::bootstrap::{check_first_redundancy, found_or_join, open_data_dirs};
+use crate::directories::bootstrap::{check_encryption, check_first_redundancy, found_or_join, open_data_dirs};
+use crate::directories::encryption::DiskPolicy;
 use crate::directories::identity::DataDir;
+use crate::directories::key_source::KeySource;
+use crate::directories::key_store::KeyStore;
 use crate::directories::mounts::KnownMounts;
 use crate::directories::naming::{Naming, NodeFile};
 use crate::directories::state_dir::StateDir;
-use crate::directories::{incarnation, replica_files, root_key};
+use crate::directories::{incarnation, node_secrets, replica_files, root_key};
 use crate::membership::founding;
 use crate::membership::supervisor::ReplicaSettings;
 use crate::port::listen;
@@ -43,8 +45,8 @@ pub struct NodeConfig {
     pub state_dir: Option<StateDir>,
     /// Other nodes, in case all have new addresses.
     pub contacts: Vec<String>,
-    /// The root key's file, if the operator keeps it.
-    pub root_key_file: Option<PathBuf>,
+    pub key_source: KeySource,
+    pub disk_policy: DiskPolicy,
     /// The redundancy of a new cluster; an existing one must have it.
     pub redundancy: Option<Redundancy>,
     pub stores: StoreSettings,
@@ -71,7 +73,7 @@ pub struct LocalNode {
     /// Names and addresses of the local parts.
     pub naming: Naming,
     pub cluster: (ClusterId, [u8; 32]),
-    pub keyring: Keyring,
+    pub keys: KeyStore,
     /// RPC to local and remote parts.
     pub peers: Peers,
 }
@@ -90,12 +92,14 @@ impl LocalNode {
         platform: &Platform,
         config: &NodeConfig,
     ) -> Result<(LocalNode, Option<InternalPort>), NodeError> {
-        let key_file = config.root_key_file.as_deref();
+        let key_source = &config.key_source;
         let state_dir = config.state_dir.as_ref();
+        check_encryption(platform, &config.dirs, state_dir, &config.disk_policy).await?;
         let (mut data_dirs, mut names) = open_data_dirs(platform, &config.dirs, state_dir).await?;
         let given_count = data_dirs.len();
         let added = DirectoryList::read(&data_dirs).await?;
         for data_dir in added.open(platform, &data_dirs).await {
+            config.disk_policy.check(platform, data_dir.disk.path()).await?;
             names.extend(data_dir.identity.as_ref().map(|own| own.store.to_string()));
             data_dirs.push(data_dir);
         }
@@ -107,7 +111,7 @@ impl LocalNode {
         if config.internal_addr.is_none() && NodeFile::find(&data_dirs[..given_count]).await?.is_none() {
             check_standalone(config)?;
         }
-        let founders = found_or_join(platform, &mut data_dirs, key_file).await?;
+        let founders = found_or_join(platform, &mut data_dirs, key_source).await?;
         KnownMounts::record(platform, &data_dirs, state_dir).await;
         let incarnation = enter_incarnation(&mut data_dirs).await?;
         let (file, moved_from) =
@@ -118,11 +122,11 @@ impl LocalNode {
             (None, _) => None,
         };
         let is_source = founding::is_source(&data_dirs[..given_count]);
-        let keyring = match root_key::load(platform, &data_dirs, key_file, is_source).await {
+        let keys = match KeyStore::load(platform, &data_dirs, key_source, is_source).await {
             // The worker that renews certificates fetches the key.
-            Err(error) if file.is_some() && key_file.is_none() && !root_key::is_in(&data_dirs).await => {
+            Err(error) if file.is_some() && !key_source.is_file() && !root_key::is_in(&data_dirs).await => {
                 tracing::error!(%error, "encrypted data is not served here until another node has given the root key");
-                root_key::with_named(Keyring::default(), &data_dirs).await
+                KeyStore::without_key_in_use(platform, &data_dirs, key_source).await
             }
             loaded => loaded?,
         };
@@ -132,7 +136,7 @@ impl LocalNode {
         let identity = data_dirs[0].identity.as_ref().ok_or_else(|| NodeError::new("directory without identity"))?;
         let id = identity.cluster;
         let secret = identity.cluster_secret;
-        identity_files::spread(platform, &data_dirs, key_file.is_some()).await;
+        identity_files::spread(platform, &data_dirs, key_source.is_file()).await;
 
         let port = match file.as_ref().zip(listener) {
             Some((own, listener)) => {
@@ -143,6 +147,8 @@ impl LocalNode {
         };
         let tls = port.as_ref().map(|port| port.tls.clone());
         let peers = Peers::in_incarnation(platform.clone(), id, secret.to_vec(), tls, incarnation);
+        peers.node_secrets().add(node_secrets::read(&data_dirs).await);
+        peers.revocations().enforce();
         if let (Some(file), Some(before)) = (&file, &moved_from) {
             founding::move_to(&peers, &data_dirs, file, before).await?;
         }
@@ -154,7 +160,7 @@ impl LocalNode {
         let founders = founders.into_keys().map(|raft_id| (raft_id, naming.replica(raft_id))).collect();
         let cluster = (id, secret);
         Ok((
-            LocalNode { data_dirs, given_count, names, added, founders, is_new, file, naming, cluster, keyring, peers },
+            LocalNode { data_dirs, given_count, names, added, founders, is_new, file, naming, cluster, keys, peers },
             port,
         ))
     }

@@ -83,6 +83,7 @@ impl RoleProcess {
             replicas: None,
             is_root_key_given: false,
             state_dir: None,
+            disk_policy: Default::default(),
         };
         let directories = Directories::new(slice::from_ref(data_dir), added, context)?;
         directories.serve_all(&known).await;

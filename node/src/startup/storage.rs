@@ -33,6 +33,7 @@ use crate::membership::hosts::MountIssuer;
 use crate::membership::incarnation::{self, OldReplicaRemoval};
 use crate::membership::reconcile::ReplicaMembership;
 use crate::membership::replicas::{Replicas, UnstartedReplica};
+use crate::membership::root_key_workers;
 use crate::membership::root_keys::RootKeys;
 use crate::membership::rotation_state::RotationState;
 use crate::membership::service::NodeService;
@@ -126,7 +127,7 @@ impl Storage {
             &registered_disks,
             naming,
             servers,
-            node.keyring.clone(),
+            node.keys.keyring().clone(),
             config.replicas.clone(),
         );
         let discovery = GroupDiscovery {
@@ -144,7 +145,8 @@ impl Storage {
             naming: naming.clone(),
             domain: None,
             replicas: Some(replicas.clone()),
-            is_root_key_given: config.root_key_file.is_some(),
+            is_root_key_given: config.key_source.is_file(),
+            disk_policy: config.disk_policy.clone(),
             state_dir: config.state_dir.clone(),
         };
         let (given, added) = data_dirs.split_at(node.given_count);
@@ -154,9 +156,10 @@ impl Storage {
         let root_keys = RootKeys {
             meta: meta.clone(),
             directories: directories.clone(),
-            keyring: node.keyring.clone(),
-            given: config.root_key_file.clone(),
+            store: node.keys.clone(),
+            in_use: Default::default(),
         };
+        root_key_workers::spawn_check(&root_keys);
         let mut storage = Storage {
             meta,
             service,
@@ -285,7 +288,10 @@ impl Storage {
             registered_disks.clone(),
             directories.clone(),
         ));
-        meta.platform().spawn_worker(self.root_keys.clone().follower());
+        root_key_workers::spawn_follower(&self.root_keys, &self.replicas);
+        if let Some(service) = &self.node_service {
+            service.fetch_missing_node_secret().await;
+        }
         let voters = match file {
             Some(file) => self.start_membership(file, &config.contacts).await?,
             None => self.replicas.servers().len(),
@@ -446,7 +452,7 @@ async fn start_replicas(
     known: &BTreeMap<u64, String>,
     machines: &BTreeSet<String>,
 ) -> StartedReplicas {
-    let LocalNode { peers, data_dirs, names, founders, naming, keyring, .. } = node;
+    let LocalNode { peers, data_dirs, names, founders, naming, keys, .. } = node;
     // In a standalone server all replicas are local, both founders and their replacements.
     let present =
         data_dirs.iter().filter_map(|data_dir| data_dir.identity.as_ref().map(|own| own.raft_id)).filter(|id| *id != 0);
@@ -471,7 +477,7 @@ async fn start_replicas(
             name: naming.replica_name(&format!("meta-{name}")),
             address: naming.replica(raft_id),
             group,
-            keyring: keyring.clone(),
+            keyring: keys.keyring().clone(),
             settings: config.replicas.clone(),
         };
         Some(async move {

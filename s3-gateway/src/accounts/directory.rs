@@ -69,7 +69,7 @@ impl Directory {
     pub async fn credential(&self, access_key: &str, token: Option<&str>) -> S3Result<Credential> {
         let Some(text) = token else { return self.of_key(access_key).await?.ok_or_else(|| unknown_key(access_key)) };
         let token = Box::pin(self.open_token(access_key, text)).await?.ok_or(Code::InvalidToken)?;
-        let key_end_ms = if token.has_old_key { self.objects.accounts().old_tokens_end_ms().await? } else { u64::MAX };
+        let key_end_ms = self.objects.accounts().trusted_until_ms(token.sealed_by).await?;
         if self.clock.unix_ms() >= token.expires_ms.min(key_end_ms) {
             return Err(Code::ExpiredToken.into());
         }
@@ -85,6 +85,7 @@ impl Directory {
         let (Some(account), Some(_)) = (old.caller.account(), old.generation) else { return Ok(Some(old.clone())) };
         self.current_account(account).await?;
         let new = match &old.token {
+            Some(token) if self.objects.accounts().trusted_until_ms(token.sealed_by).await? == 0 => None,
             Some(token) => self.of_token(&old.access_key, token).await?,
             None => self.of_key(&old.access_key).await?.map(|credential| credential.identity),
         };
@@ -153,6 +154,19 @@ impl Directory {
             self.remember(Rc::new(new), change_count);
         }
         Ok(outcome)
+    }
+
+    /// Deletes a key that IAM has made, if it exists.
+    pub async fn delete_iam_key(&self, access_key: &str) -> S3Result<()> {
+        while let Some(row) = self.objects.accounts().iam_key(access_key).await? {
+            let old = self.current_account(AccountId(row.account)).await?;
+            let Some(mut holder) = old.holder(access_key).map(|holder| Entity::clone(holder)) else { break };
+            holder.keys.remove(access_key);
+            let mut new = Account::clone(&old);
+            new.put(holder);
+            self.store(&old, new).await?;
+        }
+        Ok(())
     }
 
     fn remember(&self, account: Rc<Account>, change_count: u64) {

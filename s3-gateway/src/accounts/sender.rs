@@ -10,7 +10,7 @@ use policy::policy::Request;
 use policy::principal::{AccountId, Caller};
 
 use super::entity::Entity;
-use super::token::Token;
+use super::token::{Subject, Token};
 
 /// The sender of a request. The default is anonymous.
 #[derive(Clone, Default)]
@@ -42,6 +42,15 @@ impl Identity {
     /// The name of the person who has signed in, if the sender is one.
     pub fn person(&self) -> Option<&str> {
         Some(&self.token.as_ref()?.person.as_ref()?.name)
+    }
+
+    /// The sender's permanent access key, or the one with which its session was begun.
+    pub fn permanent_key(&self) -> Option<&str> {
+        match self.token.as_deref() {
+            Some(Token { subject: Subject::Key { access_key, .. }, .. }) => Some(access_key),
+            Some(token) => token.first_key.as_deref(),
+            None => Some(self.access_key.as_str()).filter(|key| !key.is_empty()),
+        }
     }
 
     /// The value of `aws:userid`.

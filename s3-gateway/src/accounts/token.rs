@@ -5,6 +5,7 @@ use client::accounts::Accounts;
 use client::accounts::sealing::Sealer;
 use client::error::ObjectError;
 use crypto::hash::{base64_decode, base64_encode};
+use crypto::sealing_key::SealedBy;
 use serde::{Deserialize, Serialize};
 
 use super::entity::Document;
@@ -30,12 +31,14 @@ pub struct Token {
     /// The other accounts through whose keys or roles the session was begun. It is refused while one of them is suspended.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub begun_by: Vec<String>,
+    /// The permanent access key that began the first session of the chain, if one did. Its hosts are revoked with it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_key: Option<String>,
     pub issued_ms: u64,
     pub expires_ms: u64,
-    /// Whether the token was sealed with the older key that direct hosts also hold. Such a token is accepted only for a
-    /// limited time.
+    /// A token of an older key is accepted only for a limited time, or not at all.
     #[serde(skip)]
-    pub has_old_key: bool,
+    pub sealed_by: SealedBy,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -63,7 +66,9 @@ impl Token {
     /// Whether the session has the rights of the root user. A session policy narrows it to its role, and hosts know the old key.
     pub fn is_of_operator(&self) -> bool {
         let is_narrowed = self.policy.is_some() || !self.policy_arns.is_empty();
-        self.person.as_ref().is_some_and(|person| person.is_operator) && !is_narrowed && !self.has_old_key
+        self.person.as_ref().is_some_and(|person| person.is_operator)
+            && !is_narrowed
+            && self.sealed_by != SealedBy::Derived
     }
 
     /// The text that the client gets.
@@ -78,7 +83,7 @@ impl Token {
         let Some(sealed) = base64_decode(text) else { return Ok(None) };
         let Some(opened) = accounts.open_secret(&binding(access_key), &sealed).await? else { return Ok(None) };
         let token: Option<Token> = serde_json::from_str(opened.text.expose()).ok();
-        Ok(token.map(|token| Token { has_old_key: opened.has_old_key, ..token }))
+        Ok(token.map(|token| Token { sealed_by: opened.sealed_by, ..token }))
     }
 }
 

@@ -223,6 +223,7 @@ fn new_token(request: &QueryRequest<'_>, account: &Account, subject: Subject, du
         let why = "PolicyArns must name at most 10 policies of the account";
         return Err(S3Error::new(Code::MalformedPolicyDocument, why));
     }
+    let is_role = matches!(subject, Subject::Role { .. });
     Ok(Token {
         secret: request.gateway.new_secret(),
         account: account.id.0,
@@ -233,9 +234,10 @@ fn new_token(request: &QueryRequest<'_>, account: &Account, subject: Subject, du
         transitive_tags: Vec::new(),
         person: None,
         begun_by: Vec::new(),
+        first_key: request.identity.permanent_key().filter(|_| is_role).map(str::to_owned),
         issued_ms: request.now_ms,
         expires_ms: request.now_ms + duration_s * 1_000,
-        has_old_key: false,
+        sealed_by: Default::default(),
     })
 }
 

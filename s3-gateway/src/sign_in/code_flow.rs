@@ -9,6 +9,7 @@ use async_recursion::async_recursion as boxed;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use crypto::hash::{base64_decode, base64_encode, constant_time_eq, hex_encode, sha256};
+use crypto::sealing_key::SealedBy;
 use proto::account::ConsoleSession;
 use serde::{Deserialize, Serialize};
 
@@ -122,8 +123,9 @@ impl CodeFlow {
     async fn open(gateway: &Gateway, request: &FinishOidc) -> S3Result<Option<CodeFlow>> {
         let accounts = gateway.objects.accounts();
         let opened = accounts.open_secret(SEAL_CONTEXT, &base64_decode(&request.flow).unwrap_or_default()).await?;
-        let json = opened.filter(|opened| !opened.has_old_key).map(|opened| opened.text);
-        let Some(flow) = json.and_then(|json| serde_json::from_str::<CodeFlow>(json.expose()).ok()) else {
+        let Some(opened) = opened.filter(|opened| opened.sealed_by != SealedBy::Derived) else { return Ok(None) };
+        let is_trusted = accounts.trusted_until_ms(opened.sealed_by).await? == u64::MAX;
+        let Some(flow) = serde_json::from_str::<CodeFlow>(opened.text.expose()).ok().filter(|_| is_trusted) else {
             return Ok(None);
         };
         let is_valid = constant_time_eq(flow.state.as_bytes(), request.state.as_bytes())

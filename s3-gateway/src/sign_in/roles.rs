@@ -143,9 +143,10 @@ impl<'a> RoleOffer<'a> {
                 signed_in_ms: Some(issued_ms),
             }),
             begun_by: Vec::new(),
+            first_key: None,
             issued_ms,
             expires_ms: issued_ms + role.entity.session_max_s.min(config.session_max_s) * 1_000,
-            has_old_key: false,
+            sealed_by: Default::default(),
         })
     }
 }

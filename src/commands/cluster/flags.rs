@@ -5,7 +5,9 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use cli::flags::{Access, ChangeArgs};
 
+use super::secrets::{ExposedSecretsArgs, RotateSecretsArgs};
 use crate::dev::flags::RotateArgs;
+use crate::protection_flags::{DiskEncryptionArgs, KeyServiceArgs};
 
 /// `bixi cluster ...`.
 #[derive(Subcommand)]
@@ -97,6 +99,10 @@ pub enum ClusterCommand {
     },
     /// Rotate certificates, or the authority that signs them, without a restart
     RotateCertificates(RotateArgs),
+    /// After a theft: replace all secrets that a node holds, and list what the thief still knows
+    RotateSecrets(RotateSecretsArgs),
+    /// List the keys and exports in use that are older than the last `rotate-secrets`
+    ExposedSecrets(ExposedSecretsArgs),
 }
 
 fn parse_repair_share(text: &str) -> Result<u32, String> {
@@ -120,6 +126,10 @@ pub struct NodeDescription {
     /// Its rack (set it on all nodes or on none)
     #[arg(long, value_name = "RACK", default_value = "", hide_default_value = true)]
     pub rack: String,
+    #[command(flatten)]
+    pub key_service: KeyServiceArgs,
+    #[command(flatten)]
+    pub disk_encryption: DiskEncryptionArgs,
 }
 
 /// `bixi cluster upgrade`.

@@ -3,6 +3,7 @@
 pub mod durability;
 pub mod flags;
 pub mod plan;
+mod secrets;
 pub mod space;
 pub mod upgrade;
 
@@ -32,8 +33,8 @@ const TOKEN_MAX: u64 = 64 << 10;
 pub async fn run(platform: Platform, command: ClusterCommand) -> Result<(), Failure> {
     match command {
         ClusterCommand::Init { dirs, node } => {
-            let file = founding::init(&platform, &dirs, options(node, &dirs)).await?;
-            print_how_to_start(&file, &dirs, "is the first of a cluster")?;
+            let file = founding::init(&platform, &dirs, options(&node, &dirs)?).await?;
+            print_how_to_start(&file, &dirs, &node, "is the first of a cluster")?;
             print_line("Then `bixi cluster token` prints what another machine needs for `bixi cluster join`.")
         }
         ClusterCommand::Token { days, access } => {
@@ -43,8 +44,8 @@ pub async fn run(platform: Platform, command: ClusterCommand) -> Result<(), Fail
         }
         ClusterCommand::Join { token, dirs, node } => {
             let token = if token == "-" { read_token()? } else { token };
-            let file = founding::join(&platform, &token, &dirs, options(node, &dirs)).await?;
-            print_how_to_start(&file, &dirs, "belongs to the cluster")
+            let file = founding::join(&platform, &token, &dirs, options(&node, &dirs)?).await?;
+            print_how_to_start(&file, &dirs, &node, "belongs to the cluster")
         }
         ClusterCommand::Remove { name, lost, yes: _, change } => remove(&platform, &name, lost, &change).await,
         ClusterCommand::SetRedundancy { policy, yes, change } => set_redundancy(&platform, &policy, yes, &change).await,
@@ -55,6 +56,8 @@ pub async fn run(platform: Platform, command: ClusterCommand) -> Result<(), Fail
         ClusterCommand::SetRebuildDelay { seconds, change } => set_rebuild_delay(&platform, seconds, &change).await,
         ClusterCommand::Upgrade(args) => self::upgrade::run(&platform, &args).await,
         ClusterCommand::Finalize { change } => finalize(&platform, &change).await,
+        ClusterCommand::RotateSecrets(args) => secrets::rotate(&platform, args).await,
+        ClusterCommand::ExposedSecrets(args) => secrets::exposed(&platform, args).await,
         ClusterCommand::RotateCertificates(args) => match &args.data {
             Some(data) => crate::dev::certificates::rotate(&platform, data, &args).await,
             None => exchange_authority(&platform, &args.change).await,
@@ -62,9 +65,16 @@ pub async fn run(platform: Platform, command: ClusterCommand) -> Result<(), Fail
     }
 }
 
-fn options(node: NodeDescription, dirs: &[PathBuf]) -> NodeOptions {
-    let state_dir = crate::server::settings::state_dir(dirs);
-    NodeOptions { name: node.name, internal: node.internal_addr, zone: node.zone, rack: node.rack, state_dir }
+fn options(node: &NodeDescription, dirs: &[PathBuf]) -> Result<NodeOptions, Failure> {
+    Ok(NodeOptions {
+        name: node.name.clone(),
+        internal: node.internal_addr.clone(),
+        zone: node.zone.clone(),
+        rack: node.rack.clone(),
+        state_dir: crate::server::settings::state_dir(dirs),
+        disk_policy: node.disk_encryption.policy(),
+        key_source: node.key_service.source(None)?,
+    })
 }
 
 fn read_token() -> Result<String, Failure> {
@@ -72,9 +82,10 @@ fn read_token() -> Result<String, Failure> {
     token.map_err(|error| Failure::failed(format!("standard input: {error}")))
 }
 
-fn print_how_to_start(file: &NodeFile, dirs: &[PathBuf], what: &str) -> Result<(), Failure> {
+fn print_how_to_start(file: &NodeFile, dirs: &[PathBuf], node: &NodeDescription, what: &str) -> Result<(), Failure> {
     let dirs: Vec<String> = dirs.iter().map(|dir| dir.display().to_string()).collect();
-    print_line(&format!("Node {} {what}. Start it:\n\n  bixi server {}\n", file.name, dirs.join(" ")))
+    let flags = node.disk_encryption.as_words() + &node.key_service.as_words();
+    print_line(&format!("Node {} {what}. Start it:\n\n  bixi server {}{flags}\n", file.name, dirs.join(" ")))
 }
 
 async fn remove(platform: &Platform, name: &str, lost: bool, change: &ChangeArgs) -> Result<(), Failure> {

@@ -1,11 +1,12 @@
 //! `bixi key create|list|delete`. A secret is shown once, when its key is made.
 
 use admin_api::keys::{CreateKey, DeleteKey, Key, ListKeys, ONLY_ROOT_KEY};
+use admin_api::secrets::RevokeHosts;
 use clap::Subcommand;
 use cli::clients::admin::Admin;
 use cli::failure::Failure;
 use cli::flags::{ChangeArgs, Output, ReadArgs};
-use cli::output::{end_dry_run, print_bytes, print_json, print_result, table};
+use cli::output::{end_dry_run, print_bytes, print_json, print_result, printable, table};
 use platform::Platform;
 use serde_json::json;
 
@@ -27,6 +28,13 @@ pub enum KeyCommand {
     Delete {
         /// The access key id
         access_key: String,
+        /// Also shut out the mounts, attached volumes and backups that got their certificates with it. Otherwise they work on
+        /// for up to 30 days. It takes keys of IAM users too
+        #[arg(long)]
+        revoke_hosts: bool,
+        /// With --revoke-hosts: the key was deleted earlier, or is that of a session
+        #[arg(long, requires = "revoke_hosts")]
+        even_if_unknown: bool,
         #[command(flatten)]
         change: ChangeArgs,
     },
@@ -59,7 +67,10 @@ pub async fn run(platform: Platform, command: KeyCommand) -> Result<(), Failure>
                 Output::Table => print_bytes(as_table(&keys).as_bytes()),
             }
         }
-        KeyCommand::Delete { access_key, change } => {
+        KeyCommand::Delete { access_key, revoke_hosts: true, even_if_unknown, change } => {
+            revoke_hosts(&platform, RevokeHosts { access_key, even_if_unknown, dry_run: change.dry_run }, &change).await
+        }
+        KeyCommand::Delete { access_key, change, .. } => {
             let admin = Admin::new(&platform, &change.access)?;
             if change.dry_run {
                 let found = admin.call(&ListKeys).await?;
@@ -80,6 +91,35 @@ pub async fn run(platform: Platform, command: KeyCommand) -> Result<(), Failure>
             )
         }
     }
+}
+
+async fn revoke_hosts(platform: &Platform, request: RevokeHosts, change: &ChangeArgs) -> Result<(), Failure> {
+    let done = Admin::new(platform, &change.access)?.call(&request).await?;
+    let key = printable(&request.access_key);
+    if change.dry_run {
+        let deleted = if done.is_deleted { ", and it would be deleted" } else { "" };
+        return end_dry_run(change.output, &format!("would be revoked: the hosts of key {key}{deleted}"));
+    }
+    let mut text = match done.is_deleted {
+        true => format!("deleted key {key}; {} nodes refuse its hosts", done.confirmed.len()),
+        false => format!("key {key} does not exist; {} nodes refuse the hosts that had it", done.confirmed.len()),
+    };
+    if let Some(until_ms) = done.unnamed_certificates_until_ms {
+        text += &format!(
+            "\nUntil {}, a host may have a certificate from before the upgrade, which names no key. Only `bixi cluster \
+             rotate-certificates --authority` is certain to shut it out.",
+            s3_client::dates::iso8601(until_ms)
+        );
+    }
+    print_result(change.output, &done.json, &text)?;
+    if done.unconfirmed.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::partial(format!(
+        "these nodes have not confirmed: {}. A stopped node admits no host until it knows, but one that is only cut off may still \
+         serve them. Stop or reconnect it, and repeat the command to check",
+        printable(&done.unconfirmed.join(", "))
+    )))
 }
 
 fn as_table(keys: &[Key]) -> String {

@@ -114,8 +114,10 @@ impl Handle<RotateAuthority> for AdminCall {
         let text = "this process is no node of a cluster; bixi cluster rotate-certificates --data DIR is for bixi dev";
         self.on_node(async move |parts| {
             let node = parts.node_service.clone().ok_or_else(|| ApiError::conflict(text))?;
-            let rotation =
-                async move { if dry_run { node.count_nodes().await } else { node.exchange_authority().await } };
+            let rotation = async move {
+                let nodes = node.nodes().await?;
+                if dry_run { Ok(nodes.len()) } else { node.exchange_authority(&nodes).await.map(|()| nodes.len()) }
+            };
             // In a task of its own, so that it continues if the client disconnects.
             let result = parts.meta().platform().tasks().spawn(rotation).await;
             let result = result.map_err(|_| ApiError::unavailable("the server is stopping"))?;

@@ -27,8 +27,9 @@ impl Handle<SetVoters> for AdminCall {
 
 impl Handle<IssueBackupCredentials> for AdminCall {
     async fn handle(&self, IssueBackupCredentials { host }: IssueBackupCredentials) -> ApiResult<MountCredentials> {
+        let applicant = self.applicant(host, Roles::BACKUP).await?;
         self.on_node(async move |parts| {
-            let issued = parts.mounts.issue(parts.meta(), &host, Roles::BACKUP).await;
+            let issued = parts.mounts.issue(parts.meta(), &applicant).await;
             issued.map_err(|error| ApiError::conflict(error.text))
         })
         .await

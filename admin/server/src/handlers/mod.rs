@@ -33,6 +33,8 @@ mod provisioning;
 mod remotes;
 mod replication;
 mod rights;
+mod secrets_revocation;
+mod secrets_rotation;
 mod sign_in;
 mod site_pairing;
 mod site_roles;
@@ -114,6 +116,8 @@ pub struct AdminParts {
     pub nvme: Option<String>,
     /// The address of the NFS listener, if there is one.
     pub nfs: Option<String>,
+    /// What that listener demands of its clients, if it has TLS.
+    pub nfs_tls: Option<admin_api::exports::NfsTls>,
     /// NBD and NFS serve the root account's volumes and trees without an export.
     pub has_plain_names: bool,
     pub monitor: Rc<Monitor>,

@@ -9,6 +9,7 @@ use client::usage_reports::UsageReports;
 use node::gateways::cold_data::ColdService;
 use node::gateways::credentials::CredentialsFiles;
 use node::membership::hosts::MountIssuer;
+use node::membership::protection::{Protection, ServerSurface};
 use node::membership::root_keys::RootKeys;
 use node::membership::service::NodeService;
 use platform::net::Listener;
@@ -37,6 +38,7 @@ pub struct NodeParts {
     pub cold: ColdService,
     pub usage_reports: UsageReports,
     pub local: Rc<LocalState>,
+    pub surface: ServerSurface,
 }
 
 impl NodeParts {
@@ -69,6 +71,7 @@ impl NodeParts {
             volumes: Some(self.registries.clone()),
             local: Some(Rc::clone(&self.local)),
             cold: Some(self.cold.clone()),
+            protection: self.root_keys.as_ref().map(|keys| Protection::new(keys, self.surface.clone())),
             ..ServerParts::default()
         };
         self.gateway.platform.spawn_worker(Reporter::of_server(self.meta(), parts));

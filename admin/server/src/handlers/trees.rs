@@ -65,8 +65,9 @@ impl Handle<GetTree> for AdminCall {
 impl Handle<IssueMountCredentials> for AdminCall {
     async fn handle(&self, request: IssueMountCredentials) -> ApiResult<MountCredentials> {
         self.require_direct().await?;
+        let applicant = self.applicant(request.host, Roles::MOUNT).await?;
         self.on_node(async move |parts| {
-            let issued = parts.mounts.issue(parts.meta(), &request.host, Roles::MOUNT).await;
+            let issued = parts.mounts.issue(parts.meta(), &applicant).await;
             issued.map_err(|error| ApiError::conflict(error.text))
         })
         .await

@@ -222,10 +222,11 @@ impl Handle<FlattenVolume> for AdminCall {
 impl Handle<IssueHostCredentials> for AdminCall {
     async fn handle(&self, request: IssueHostCredentials) -> ApiResult<HostCredentials> {
         self.require_direct().await?;
+        let applicant = self.applicant(request.host, Roles::VOLUME).await?;
         let text = "this process is not reachable from other hosts: start it with --internal-addr HOST:PORT";
         self.on_node(async move |parts| {
             let node_service = parts.node_service.as_ref().ok_or_else(|| ApiError::conflict(text))?;
-            let issued = node_service.host_credentials(&request.host, Roles::VOLUME).await;
+            let issued = node_service.host_credentials(&applicant).await;
             issued.map_err(|error| ApiError::conflict(error.text))
         })
         .await

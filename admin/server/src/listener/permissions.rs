@@ -16,7 +16,7 @@ use telemetry::audit::config::{Role, Roles};
 use types::names::ROOT_ACCOUNT;
 
 /// Path prefixes and their roles. All other routes belong to the system administrator.
-const OWNERS: [(&str, Role); 11] = [
+const OWNERS: [(&str, Role); 13] = [
     ("/v1/audit", Role::Audit),
     ("/v1/keys", Role::Security),
     ("/v1/access", Role::Security),
@@ -24,6 +24,8 @@ const OWNERS: [(&str, Role); 11] = [
     ("/v1/sign-in/groups", Role::Security),
     ("/v1/sign-in/names", Role::Security),
     ("/v1/cluster/authority", Role::Security),
+    ("/v1/cluster/secrets", Role::Security),
+    ("/v1/encryption", Role::Security),
     // A pairing hands all keys and data to another cluster.
     ("/v1/site/token", Role::Security),
     ("/v1/site/pair", Role::Security),

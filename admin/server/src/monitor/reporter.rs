@@ -11,6 +11,7 @@ use chunkserver::store::status::StoreStatus;
 use client::meta::MetaClient;
 use futures_util::future::{OptionFuture, join3};
 use node::gateways::cold_data::ColdService;
+use node::membership::protection::Protection;
 use platform::Platform;
 use platform::clock::Instant;
 use platform::disk::reserve;
@@ -20,6 +21,7 @@ use platform::tls::MutualTls;
 use platform::worker::{Next, Problem, StepResult, Worker};
 use proto::ask;
 use proto::disk::store_files::is_data_file;
+use proto::protection::ProtectionReport;
 use proto::query::health::{FailingWorker, ProcessReport, RequestCounts, ServerReport, StoreReport};
 use proto::space::DirectorySpace;
 use s3_gateway::gateway::Gateway;
@@ -49,6 +51,8 @@ pub struct ServerParts {
     pub cold: Option<ColdService>,
     /// Knows which replicas of this process have stopped.
     pub local: Option<Rc<LocalState>>,
+    /// `None` in `bixi dev`.
+    pub protection: Option<Protection>,
 }
 
 /// The worker that sends health reports.
@@ -88,7 +92,12 @@ impl Reporter {
         let cold = OptionFuture::from(cold.as_ref().map(|cold| cold.report(self.meta.platform())));
         let (statuses, unsealed_bytes, cold_node) = join3(stores.statuses(self.meta.platform()), unsealed, cold).await;
         let stores = self.store_reports(statuses).await;
-        let ServerParts { address, admin, gateway, local, .. } = self.server.as_ref()?;
+        let ServerParts { address, admin, gateway, local, protection, .. } = self.server.as_ref()?;
+        let protection = Some(ProtectionReport {
+            revocations_version: self.meta.peers().revocations().known().and_then(|known| known.version),
+            node_secret_generation: self.meta.peers().node_secrets().newest_generation(),
+            ..OptionFuture::from(protection.as_ref().map(Protection::report)).await.unwrap_or_default()
+        });
         let [node_certificate_s, authority_certificate_s] = self.meta.peers().tls().map_or([0; 2], MutualTls::expiry_s);
         Some(ServerReport {
             node: self.meta.name().to_owned(),
@@ -107,7 +116,7 @@ impl Reporter {
             unsealed_volume_bytes: unsealed_bytes.unwrap_or(0),
             cold_node,
             stopped_replicas: local.iter().flat_map(|local| local.stopped_replicas()).collect(),
-            protection: None,
+            protection,
             failing_worker: longest_failing_worker(self.meta.platform()),
         })
     }

@@ -59,6 +59,7 @@ impl Shown {
 #[derive(Clone)]
 struct Configs {
     own: CertificateDer<'static>,
+    oldest_authority_expiry_s: u64,
     verifier: Arc<dyn ClientCertVerifier>,
     server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
@@ -105,6 +106,11 @@ impl MutualTls {
     /// When the own certificate and the newest authority expire, in Unix seconds.
     pub fn expiry_s(&self) -> [u64; 2] {
         self.0.expiry_s.get()
+    }
+
+    /// When the oldest of the trusted authorities expires, in Unix seconds.
+    pub fn oldest_authority_expiry_s(&self) -> u64 {
+        self.0.configs.lock().oldest_authority_expiry_s
     }
 
     /// Rises with each [`MutualTls::replace`].
@@ -208,8 +214,12 @@ impl MutualTls {
 }
 
 fn latest_expiry_s(pem: &[u8]) -> u64 {
+    expiries_s(pem).max().unwrap_or(0)
+}
+
+fn expiries_s(pem: &[u8]) -> impl Iterator<Item = u64> {
     let all = certificates(pem).unwrap_or_default();
-    all.iter().filter_map(|one| validity::of_der(one)).map(|validity| validity.not_after_s).max().unwrap_or(0)
+    all.into_iter().filter_map(|one| validity::of_der(&one)).map(|validity| validity.not_after_s)
 }
 
 impl Configs {
@@ -245,6 +255,12 @@ impl Configs {
             .map_err(TlsError::Config)?;
         // A resumed session would bypass certificates that were exchanged since.
         client.resumption = rustls::client::Resumption::disabled();
-        Ok(Configs { own, verifier, server: Arc::new(server), client: Arc::new(client) })
+        Ok(Configs {
+            oldest_authority_expiry_s: expiries_s(ca_pem).min().unwrap_or(0),
+            own,
+            verifier,
+            server: Arc::new(server),
+            client: Arc::new(client),
+        })
     }
 }

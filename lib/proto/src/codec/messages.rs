@@ -99,6 +99,7 @@ encodable! {
     remote::tiering::FreedName,
     remote::tiering::TierEntry,
     remote::tiering::TierRow,
+    crate::revoked_hosts::RevokedHostsRow,
     rows::AccessKeyRow,
     rows::BlobRow,
     rows::BodyRow,

@@ -46,6 +46,8 @@
 //! | sealing key | `46` | SealingRow |
 //! | export | `47` id u64 | ExportRow |
 //! | index of exports | `48` which u8, bucket or expiry or 0 u64, id u64 | empty |
+//! | exposed secret | `4d` generation u64, fingerprint | empty |
+//! | revoked hosts | `4e` | RevokedHostsRow |
 //! | volume | `50` name, with `ACCOUNT/` before a tenant's | VolumeRow |
 //! | volume of a number | `51` partition u16, volume u64 | name |
 //! | chunk of a volume | `52` volume u64, chunk u64 | VolumeChunkRow |
@@ -543,6 +545,14 @@ pub fn account_of_entity(key: &[u8]) -> Option<u64> {
 
 pub fn sealing() -> Vec<u8> {
     Key::table(table::SEALING).0
+}
+
+pub fn exposed_secret(generation: u64, fingerprint: &[u8]) -> Vec<u8> {
+    Key::table(table::EXPOSED_SECRET).u64(generation).bytes(fingerprint).0
+}
+
+pub fn revoked_hosts() -> Vec<u8> {
+    Key::table(table::REVOKED_HOSTS).0
 }
 
 pub fn export(id: u64) -> Vec<u8> {

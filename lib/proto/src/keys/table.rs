@@ -44,13 +44,15 @@ macro_rules! with_tables {
             IAM_KEY = 0x43 => RootAlone;
             KMS = 0x44 => if row.key.starts_with(KMS_USES) { row.partition_at_end() } else { RootWithCopies };
             REVOKED_SESSION = 0x45 => RootAlone;
-            SEALING = 0x46 => RootAlone;
+            SEALING = 0x46 => RootWithCopies;
             EXPORT = 0x47 => row.partition_in(exported);
             EXPORT_INDEX = 0x48 => if row.part() == Some(ExportIndex::Bucket as u8) { row.partition_at(2) } else { Partition(None) };
             LEDGER = 0x49 => RootAlone;
             NFS = 0x4a => row.home_in_nfs();
             OPERATOR_SETTING = 0x4b => RootAlone;
             SIGN_IN_NAME = 0x4c => RootAlone;
+            EXPOSED_SECRET = 0x4d => RootAlone;
+            REVOKED_HOSTS = 0x4e => RootAlone;
             VOLUME = 0x50 => RootAlone;
             VOLUME_NUMBER = 0x51 => RootAlone;
             VOLUME_CHUNK = 0x52 => RootAlone;

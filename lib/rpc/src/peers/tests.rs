@@ -81,6 +81,7 @@ async fn start_server(peers: &Peers, address: &str) -> String {
         secret: peers.secret(),
         tls: None,
         incarnation: Default::default(),
+        revocations: Default::default(),
         budget: Budget::new(100),
         slow: PATIENCE,
         look_again: LOOK_AGAIN,

@@ -67,6 +67,7 @@ fn with_caller(story: impl AsyncFnOnce(Simulation, Caller) + 'static) {
         secret: caller.0.secret(),
         tls: None,
         incarnation: Default::default(),
+        revocations: Default::default(),
         budget: Budget::new(100 * MIB),
         slow: Duration::MAX,
         look_again: LOOK_AGAIN,

@@ -9,10 +9,14 @@ use std::time::Duration;
 use platform::clock::Instant;
 use proto::ask::ClusterView;
 use proto::cold_reads::ColdNode;
+use proto::keys;
 use proto::level;
+use proto::protection::SecretsHealth;
 use proto::query::health::{
     AskHealth, HealthView, KeyUse, ProcessReport, ReplicaProgress, RequestCounts, ServerReport,
 };
+use proto::revoked_hosts::RevokedHostsRow;
+use proto::sealing::SealingRow;
 use proto::verdict::{Sickness, Verdict};
 use types::latency::{Histogram, LastMinute};
 use types::redundancy::Redundancy;
@@ -128,7 +132,7 @@ impl HealthReports {
                 false => Vec::new(),
             },
             site: None,
-            secrets: None,
+            secrets: Some(secrets(context)?),
             remotes: Vec::new(),
             trees_with_saved_changes: context.trees_with_saved_changes.borrow().clone(),
         };
@@ -208,4 +212,20 @@ fn shortage(context: &Context, policy: Redundancy, now: Instant) -> Result<Optio
     let wanted =
         Requirements::plain(view.around_sick(&Requirements::plain(policy), &Unwell::default(), accepts_copies).policy);
     Ok(view.place_chunks(&wanted, 1, &mut BTreeMap::new(), &mut || context.platform.random().next_u64()).err())
+}
+
+fn secrets(context: &Context) -> Result<SecretsHealth, MetaServerError> {
+    let row: SealingRow = context.row(&keys::sealing())?.unwrap_or_default();
+    let counted = context.exposed_secrets.get();
+    let counted =
+        counted.filter(|counted| counted.term == context.replica.term() && counted.generation == row.generation);
+    Ok(SecretsHealth {
+        generation: row.generation,
+        rotating_since_ms: row.rotation.as_ref().map(|rotation| rotation.since_ms),
+        rotated_ms: row.rotated_ms,
+        exposed_count: if row.tracks_exposure() { counted.map(|counted| counted.count) } else { Some(0) },
+        revoked_key_count: context
+            .row::<RevokedHostsRow>(&keys::revoked_hosts())?
+            .map_or(0, |row| row.keys.len() as u64),
+    })
 }

@@ -2,6 +2,7 @@
 
 use proto::keys::{self, Counter};
 use proto::plans::{Heartbeat, HeartbeatAck, WriteAdvice};
+use proto::revoked_hosts::{KnownRevocations, RevokedHostsRow};
 use proto::rows::CounterRow;
 use types::ids::{Partition, SessionId};
 
@@ -25,6 +26,10 @@ pub(crate) async fn receive(context: &Context, beat: Heartbeat) -> Result<Heartb
         beat.measures.iter().flat_map(|measures| &measures.disks).any(|disk| disk.placement_mark.is_none());
     // The counter is read before the disks count as alive, so that all chunks which they get from now on lie above it.
     let placement_mark = if lacks_mark { Some(placement_counter(context).await?) } else { None };
+    let revoked_hosts = match beat.revocations {
+        Some(known) => newer_revocations(context, known).await?,
+        None => None,
+    };
     let now = context.platform.clock().now();
     let term = context.replica.term();
     let table = context.disk_table()?;
@@ -78,8 +83,21 @@ pub(crate) async fn receive(context: &Context, beat: Heartbeat) -> Result<Heartb
         chunks_to_release,
         replicas: super::contacts::replicas(context.replica.group().into_values(), &table),
         admin_addresses: Vec::new(),
+        revoked_hosts,
         is_reclaiming: context.space.reclaim.borrow().chunks(now).is_some(),
     })
+}
+
+/// The list of revoked hosts, unless the sender has it. Its first list is read behind a barrier, since it admits hosts by that.
+async fn newer_revocations(
+    context: &Context,
+    known: KnownRevocations,
+) -> Result<Option<Box<RevokedHostsRow>>, MetaServerError> {
+    if known.version.is_none() {
+        context.replica.read_barrier().await?;
+    }
+    let row: RevokedHostsRow = context.row(&keys::revoked_hosts())?.unwrap_or_default();
+    Ok((Some(row.version) > known.version).then(|| Box::new(row)))
 }
 
 /// The last placement that was granted before this call.

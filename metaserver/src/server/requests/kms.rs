@@ -145,14 +145,14 @@ impl KmsKeys<'_> {
         if let Some(root) = wanted.and_then(|name| self.keyring.named(name)) {
             return Ok(root);
         }
-        let why = match (self.keyring.all().into_iter().next(), wanted) {
+        let why = match (self.keyring.first(), wanted) {
             (None, _) => "the root key is missing".to_owned(),
             (Some(root), Some(wanted)) => {
                 format!("objects are encrypted under root key {}, not {}", hex_encode(wanted), hex_encode(&root.name()))
             }
             (Some(root), None) => return Ok(root),
         };
-        let text = format!("{}: {why}; put back the file `root-key`, or start with --root-key FILE", self.node);
+        let text = format!("{}: {why}; {}", self.node, self.keyring.remedy());
         Err(MetaServerError::new(class::GIVE_UP, code::OTHER, text))
     }
 }

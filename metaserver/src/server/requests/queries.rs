@@ -55,6 +55,7 @@ use crate::server::error::MetaServerError;
 use crate::server::keyring::Keyring;
 use crate::server::parts::Parts;
 use crate::server::scan::damaged_chunks;
+use crate::server::stored_secrets;
 use crate::store::{FrozenState, StoreFault};
 
 pub(crate) struct Queries {
@@ -234,6 +235,8 @@ impl Queries {
             Ask::AccessKeys(_) => ask::AccessKeys::view(context.read_tables(access_keys).await?),
             Ask::OperatorSettings(ask) => ask::OperatorSettings::view(operator_settings::all(txn, ask.kind())?),
             Ask::SealingKey(_) => ask::SealingKey::view(txn.get(&keys::sealing())?),
+            Ask::Exposure(_) => ask::Exposure::view(Some(Box::pin(stored_secrets::exposure(context)).await?)),
+            Ask::RevokedHosts(_) => ask::RevokedHosts::view(txn.get(&keys::revoked_hosts())?),
             Ask::Account(ask) => ask::Account::view(Some(accounts::page(txn, &ask)?)),
             Ask::IamKey(ask) => ask::IamKey::view(txn.get(&keys::iam_key(&ask.access_key))?),
             Ask::RevokedSession(ask) => {

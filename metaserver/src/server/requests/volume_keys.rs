@@ -34,9 +34,8 @@ impl VolumeKeys {
 
     fn root_key(&self) -> Result<RootKey, MetaServerError> {
         self.keyring.current(&self.context.cluster()?).ok_or_else(|| {
-            let text = "the root key is missing: volumes can be neither encrypted nor decrypted; put back the file \
-                        `root-key`, or start with --root-key FILE";
-            conflict(format!("{}: {text}", self.context.name))
+            let text = "the root key is missing: volumes can be neither encrypted nor decrypted";
+            conflict(format!("{}: {text}; {}", self.context.name, self.keyring.remedy()))
         })
     }
 

@@ -5,12 +5,11 @@ use client::accounts::Accounts;
 use platform::Platform;
 use platform::tls::MutualTls;
 use proto::roles::member_name;
+use proto::sealing::OF_SITE_LINK;
 use proto::site::rows::{LinkCredentials, SiteRow};
 use types::ids::ClusterId;
 
 use crate::error::{Result, SiteError};
-
-const SEALED_FOR: &str = "site link\n";
 
 /// Makes the certificates for a link of this id.
 pub type Issuer = fn(&Platform, ClusterId) -> std::result::Result<Issued, String>;
@@ -24,11 +23,11 @@ pub struct Issued {
 
 pub(crate) async fn seal(accounts: &Accounts, credentials: &LinkCredentials) -> Result<Vec<u8>> {
     let text = crypto::hash::base64_encode(&proto::encode(credentials));
-    Ok(accounts.sealer().await?.seal(SEALED_FOR, text.as_bytes()))
+    Ok(accounts.sealer().await?.seal(OF_SITE_LINK, text.as_bytes()))
 }
 
 pub(crate) async fn open(accounts: &Accounts, site: &SiteRow) -> Result<LinkCredentials> {
-    let opened = accounts.open_secret(SEALED_FOR, &site.sealed_credentials).await?;
+    let opened = accounts.open_secret(OF_SITE_LINK, &site.sealed_credentials).await?;
     let bytes = opened.and_then(|opened| crypto::hash::base64_decode(opened.text.expose()));
     let damaged = || SiteError::Conflict("the link's key cannot be opened; unpair and pair again".into());
     bytes.and_then(|bytes| proto::decode(&bytes).ok()).ok_or_else(damaged)

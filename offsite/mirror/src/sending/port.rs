@@ -66,6 +66,7 @@ async fn current_config(
             tls: Some(credentials::tls(site.link, &own, site.peer.as_ref().map_or("", |peer| &peer.authority))?),
             secret: own.secret,
             incarnation: Incarnation::default(),
+            revocations: Default::default(),
             budget: Budget::new(BUDGET_BYTES),
             slow: SLOW,
             look_again: LOOK_AGAIN,

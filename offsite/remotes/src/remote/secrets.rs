@@ -8,15 +8,13 @@ use crypto::secret::Secret;
 use crypto::suite::gcm::GcmSuite;
 use platform::tls::ClientTls;
 use proto::remote::rows::RemoteRow;
+use proto::sealing::OF_REMOTE;
 use s3_client::proxy::Proxy;
 use s3_client::signer::Credentials;
 
 use super::location::Location;
 use super::store::RemoteConfig;
 use crate::error::{RemoteError, Result};
-
-/// The context for which they are sealed.
-const SEALED_FOR: &str = "remote";
 
 #[derive(Clone)]
 pub(crate) struct RemoteSecrets {
@@ -44,11 +42,11 @@ impl RemoteSecrets {
     }
 
     pub async fn seal(&self, secret: &Secret<String>) -> Result<Bytes> {
-        Ok(self.accounts.sealer().await?.seal(SEALED_FOR, secret.expose().as_bytes()).into())
+        Ok(self.accounts.sealer().await?.seal(OF_REMOTE, secret.expose().as_bytes()).into())
     }
 
     pub async fn open(&self, sealed: &[u8]) -> Result<Secret<String>> {
-        Ok(self.accounts.open_secret(SEALED_FOR, sealed).await?.ok_or_else(cannot_open)?.text)
+        Ok(self.accounts.open_secret(OF_REMOTE, sealed).await?.ok_or_else(cannot_open)?.text)
     }
 
     async fn open_if_present(&self, sealed: &[u8]) -> Result<Option<Secret<String>>> {

@@ -14,6 +14,7 @@ use client::volume::{Volume, VolumeContext};
 use node::NodeError;
 use node::gateways::{self, ChunkLayer, reactors};
 use node::membership::founding::{self, NodeOptions};
+use node::membership::host_credentials::Applicant;
 use node::membership::incarnation;
 use node::membership::supervisor::ReplicaSettings;
 use node::startup::local_node::{InternalPort, LocalNode, NodeConfig};
@@ -128,7 +129,8 @@ async fn work(
             // The replicas that the backup's host asks change as nodes join.
             let is_known =
                 disaster.credentials.borrow().as_ref().is_some_and(|held| held.addresses == meta.addresses());
-            if !is_known && let Ok(credentials) = service.host_credentials("vault", Roles::BACKUP).await {
+            let applicant = Applicant { host: "vault".into(), roles: Roles::BACKUP, access_keys: Vec::new() };
+            if !is_known && let Ok(credentials) = service.host_credentials(&applicant).await {
                 disaster.credentials.replace(Some(credentials));
             }
             if machine.is_founder
@@ -180,7 +182,8 @@ pub fn config(machine: &Rc<Machine>) -> NodeConfig {
         rack: None,
         state_dir: None,
         contacts: Vec::new(),
-        root_key_file: None,
+        key_source: Default::default(),
+        disk_policy: Default::default(),
         redundancy: None,
         stores: StoreSettings { config: store, scrub: None },
         replicas: ReplicaSettings { segment_size: 64 << 10, flush_entries: 100, keep_entries: 20, ..replicas },
