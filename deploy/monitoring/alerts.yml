@@ -369,7 +369,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: A machine lacks the root key.
+          summary: A machine lacks the root encryption key.
           runbook: docs/runbooks/root-key-unavailable.md
 
       - alert: BixiRootKeyCheckFailing
@@ -378,7 +378,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The root key would not survive a restart.
+          summary: The root encryption key would not survive a restart.
           runbook: docs/runbooks/root-key-check-failing.md
 
       - alert: BixiRootKeyExposed
@@ -387,7 +387,7 @@ groups:
         labels:
           severity: info
         annotations:
-          summary: A stolen disk could reveal the root key.
+          summary: A stolen disk could reveal the root encryption key.
           runbook: docs/runbooks/root-key-exposed.md
 
       - alert: BixiRotationUnfinished

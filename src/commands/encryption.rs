@@ -36,7 +36,7 @@ fn as_text(screen: &Screen, encryption: &Encryption) -> String {
     format!(
         "{out}\n{}\n{}",
         table(&["node", "directory", "holds", "encryption"], &directories),
-        table(&["node", "root key", "held by", "tls required", "tls optional", "no tls"], &nodes)
+        table(&["node", "key in use", "held by", "tls required", "tls optional", "no tls"], &nodes)
     )
 }
 

@@ -25,7 +25,7 @@ def test_the_page_has_the_answers_of_the_server_in_both_languages(new_server, op
         for sentence in (answer["sentence"], *answer["details"]):
             expect(tab.main).to_contain_text(sentence["text"].replace("`", ""))
     expect(tab.main).to_contain_text(found["nodes"][0]["root_key"]["name"])
-    for language, heading in ("en", "Root key"), ("zh", "根密钥"):
+    for language, heading in ("en", "Root encryption key"), ("zh", "根密钥"):
         tab.page.locator(".account select").first.select_option(language)
         expect(tab.main.get_by_role("region", name=heading, exact=True)).to_be_visible()
         assert not re.search(r"undefined|[{}?]|encryption\.", tab.main.text_content())

@@ -236,7 +236,7 @@ fn write_encryption(page: &mut Page, survey: &Survey) {
         let key = node.root_key.as_ref()?;
         Some((Labels::of("machine", &node.name).and("holder", &key.holder), u8::from(key.name.is_some())))
     });
-    page.family("bixi_root_key_available", "1 if a machine has the root key in use.", keys);
+    page.family("bixi_root_key_available", "1 if a machine has the root encryption key in use.", keys);
     let secrets = secrets.as_ref();
     let unlabelled = |value: Option<u64>| value.map(|value| (Labels::default(), value));
     let rotated_s = secrets.and_then(|secrets| Some(secrets.rotated_ms? / 1000));

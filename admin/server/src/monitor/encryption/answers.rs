@@ -2,17 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use admin_api::encryption::{
-    Encryption, EncryptionAnswers, EncryptionState, EncryptionTotals, NodeEncryption, RootKeyState,
-};
+use admin_api::encryption::{Encryption, EncryptionAnswers, EncryptionState, EncryptionTotals, RootKeyState};
 use admin_api::overview::{Level, Verdict};
 use i18n::sentence;
 
 pub(super) fn all(facts: &Encryption) -> EncryptionAnswers {
     EncryptionAnswers {
         disks: disks(facts),
-        root_key: root_key(&facts.nodes),
-        ports: ports(&facts.nodes),
+        root_key: root_key(facts),
+        ports: ports(facts),
         hosts: hosts(facts),
         secrets: secrets(facts),
     }
@@ -21,7 +19,7 @@ pub(super) fn all(facts: &Encryption) -> EncryptionAnswers {
 pub(in crate::monitor) fn disks(facts: &Encryption) -> Verdict {
     let EncryptionTotals { state, encrypted, declared, plain, unknown, .. } = facts.disks;
     let count = encrypted + declared + plain + unknown;
-    let silent = silent(&facts.nodes);
+    let silent = silent(facts);
     let is_required = facts.nodes.iter().all(|node| node.requires_encrypted_disks);
     let required = is_required.then(|| sentence!("encryption.disks.required"));
     match state {
@@ -43,7 +41,8 @@ pub(in crate::monitor) fn disks(facts: &Encryption) -> Verdict {
     }
 }
 
-fn root_key(nodes: &[NodeEncryption]) -> Verdict {
+fn root_key(facts: &Encryption) -> Verdict {
+    let nodes = &facts.nodes;
     let part = |level, code: &str, applies: &dyn Fn(&RootKeyState) -> bool| {
         let keys =
             || nodes.iter().filter_map(|node| Some((&node.name, node.root_key.as_ref().filter(|key| applies(key))?)));
@@ -58,7 +57,7 @@ fn root_key(nodes: &[NodeEncryption]) -> Verdict {
         part(Level::Trouble, "encryption.key.lacking", &|key| key.name.is_none()),
         part(Level::Care, "encryption.key.failing", &|key| key.name.is_some() && key.problem.is_some()),
         part(Level::Note, "encryption.key.directories", &|key| key.holder == "directories"),
-        silent(nodes),
+        silent(facts),
         part(Level::Whole, "encryption.key.file", &|key| key.holder == "file"),
         part(wrapped, "encryption.key.service", &|key| key.holder == "service"),
         part(wrapped, "encryption.key.command", &|key| key.holder == "command"),
@@ -68,11 +67,11 @@ fn root_key(nodes: &[NodeEncryption]) -> Verdict {
     first.with(parts.map(|part| part.sentence))
 }
 
-fn ports(nodes: &[NodeEncryption]) -> Verdict {
-    let plain = nodes.iter().flat_map(|node| &node.ports).filter(|port| port.tls != "required");
+fn ports(facts: &Encryption) -> Verdict {
+    let plain = facts.nodes.iter().flat_map(|node| &node.ports).filter(|port| port.tls != "required");
     let services = BTreeSet::from_iter(plain.map(|port| port.service.as_str()));
     if services.is_empty() {
-        return silent(nodes).unwrap_or_else(|| Verdict::new(Level::Whole, sentence!("encryption.ports.required")));
+        return silent(facts).unwrap_or_else(|| Verdict::new(Level::Whole, sentence!("encryption.ports.required")));
     }
     Verdict::new(Level::Note, sentence!("encryption.ports.plain", services = services))
         .with(services.contains("nvme").then(|| sentence!("encryption.ports.nvme")))
@@ -107,9 +106,12 @@ fn secrets(facts: &Encryption) -> Verdict {
     Verdict::new(level, last).with([sentence!("encryption.secrets.how")])
 }
 
-/// Names the nodes without a report, if there are any.
-fn silent(nodes: &[NodeEncryption]) -> Option<Verdict> {
-    let machines = Vec::from_iter(nodes.iter().filter(|node| !node.reported).map(|node| &node.name));
+/// Names the nodes without a report, if there are any. An older leader drops the reports of all nodes.
+fn silent(facts: &Encryption) -> Option<Verdict> {
+    if facts.secrets.is_none() {
+        return Some(old_leader());
+    }
+    let machines = Vec::from_iter(facts.nodes.iter().filter(|node| !node.reported).map(|node| &node.name));
     (!machines.is_empty()).then(|| Verdict::new(Level::Unknown, sentence!("encryption.silent", machines = machines)))
 }
 
