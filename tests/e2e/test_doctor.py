@@ -38,6 +38,7 @@ certify() {
 tls() { doctor a b c -- --tls-cert cert --tls-key key; }
 node() { "$BIXI" cluster init n --name n --internal-addr 127.0.0.1:9100 >/dev/null; }
 peer() { node; echo '{"version":1,"name":"n","internal":"127.0.0.1:9100","contacts":{"1":"'$1'#1"}}' >n/node.json; doctor n; }
+wrap() { for dir; do echo "bixi-wrapped-key-1 abababababababab always-wrapped eA== 8ee6fe66bd9c7ec6" >$dir/root-key; done; }
 logged() { echo "$(date -u +%FT%T.%6NZ) ERROR $1" >log; doctor a --log log; }
 echo 'hosts: files' >nsswitch; mount --bind nsswitch /etc/nsswitch.conf
 """
@@ -84,6 +85,12 @@ FAULTS = [
     ("data_missing", "bixi disk replace", "rm b/data"),
     ("root_key_missing", "Restore", "rm */root-key"),
     ("root_key_differs", "backup", "openssl rand -hex 32 >b/root-key"),
+    ("root_key_wrapped", "wrapped", "wrap a b c"),
+    ("root_key_differs", "backup", "wrap b; doctor a b c -- --key-command /bin/cat"),
+    ("file_damaged", "another directory", "wrap a b c; sed -i s/always/never/ b/root-key; doctor a b c -- --key-command /bin/cat"),
+    ("secret_exposed", "/b/node-secrets.json`", "touch b/node-secrets.json; chmod a+rX b b/node-secrets.json; chmod 600 b/[cir]*"),
+    ("disk_encryption_unknown", "--declare-encrypted", "small size=1G; doctor m"),
+    ("disk_refused", "bixi-encrypt-disk", "doctor a -- --require-encrypted-disks --declare-encrypted a --audit-dir audit"),
     ("root_key_unusable", "Restore", "doctor a -- --root-key absent"),
     ("settings_invalid", "Correct", r"printf '[server]\ns3_adr = 1' >toml; doctor --config toml"),
     ("settings_invalid", "Correct", "export BIXI_REDUNDANCY=raid5"),
@@ -183,6 +190,13 @@ def test_a_fault_is_named_with_its_remedy(store, tmp_path, code, remedy, fault):
 def test_without_a_fault_a_stopped_server_is_only_stopped(store, tmp_path):
     found = examine("certify 90; tls", store, tmp_path)
     assert warnings(found, tmp_path) == {"server_down"} and "fs_shared" in found
+
+
+@needs_namespaces
+def test_a_wrapped_root_key_and_a_file_with_former_keys_are_sound(store, tmp_path):
+    wrapped = examine("wrap a b c; doctor a b c -- --key-command /bin/cat", store, tmp_path)
+    former = examine("(cat a/root-key; openssl rand -hex 32) >keys; doctor a b c -- --root-key keys", store, tmp_path)
+    assert warnings(wrapped, tmp_path) == warnings(former, tmp_path) == {"server_down"}
 
 
 @needs_namespaces

@@ -6,7 +6,6 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use cli::output::shell_word;
-use crypto::envelope::RootKey;
 use crypto::hash::hex_encode;
 use i18n::sentence;
 use node::certificates;
@@ -15,8 +14,9 @@ use node::directories::added::{self, DirectoryList};
 use node::directories::identity::{IDENTITY, IDENTITY_FILES, MEMBERS, is_of_a_store};
 use node::directories::mounts::{self, KnownMounts};
 use node::directories::naming::{NODE_FILE, NodeFile};
+use node::directories::root_key_file::StoredKey;
 use node::directories::state_dir::StateDir;
-use node::directories::{checked_json, root_key};
+use node::directories::{checked_json, node_secrets, root_key};
 use proto::disk::identity::Identity;
 use proto::disk::store_files::is_store_file;
 use proto::level;
@@ -28,8 +28,10 @@ use super::files::{self, Permissions};
 use super::finding::Findings;
 use super::setup::Setup;
 
-const DOCUMENTS: [&str; 5] = [MEMBERS, NODE_FILE, added::FILE, certificates::FILE, certificates::AUTHORITY_FILE];
-const SECRETS: [&str; 5] = [CREDENTIALS, IDENTITY, root_key::FILE, certificates::FILE, certificates::AUTHORITY_FILE];
+const DOCUMENTS: [&str; 6] =
+    [MEMBERS, NODE_FILE, added::FILE, certificates::FILE, certificates::AUTHORITY_FILE, node_secrets::FILE];
+const SECRETS: [&str; 6] =
+    [CREDENTIALS, IDENTITY, root_key::FILE, certificates::FILE, certificates::AUTHORITY_FILE, node_secrets::FILE];
 const ENTRIES_MAX: usize = 10_000;
 /// How far a file's time may be ahead of the clock.
 const AHEAD_MAX_MS: u64 = 3_600_000;
@@ -42,6 +44,9 @@ pub struct Directories {
     known_level: u64,
     /// `--root-key`, and the name of the key in it.
     given_root_key: Option<(String, Option<String>)>,
+    /// The server has `--key-service` or `--key-command`.
+    #[serde(default)]
+    can_unwrap: bool,
 }
 
 impl Directories {
@@ -54,11 +59,13 @@ impl Directories {
         let state_dir = crate::server::settings::state_dir(&setup.server.dirs);
         let knowing = given.iter().map(PathBuf::as_path).chain(state_dir.as_ref().map(StateDir::path));
         knowing.filter_map(|dir| read_document(&dir.join(mounts::FILE))).for_each(|known| mounts.merge(known));
+        let key_service = &setup.server.key_service;
         Directories {
             list: given.iter().chain(added).map(|dir| Directory::gather(dir, setup.uid, &mounts)).collect(),
             node: given.iter().find_map(|dir| read_document(&dir.join(NODE_FILE))),
             server_uid: setup.uid,
             known_level: level::CURRENT,
+            can_unwrap: key_service.key_service.is_some() || key_service.key_command.is_some(),
             given_root_key: setup.server.root_key.as_ref().map(|path| (path.display().to_string(), key_name(path))),
         }
     }
@@ -69,6 +76,13 @@ impl Directories {
 
     pub fn count(&self) -> usize {
         self.list.len()
+    }
+
+    /// The directories without those that fail or are not mounted, of which nothing else is said.
+    pub fn usable_paths(&self) -> impl Iterator<Item = &str> {
+        let is_usable =
+            |dir: &&Directory| dir.disk_error.is_none() && (dir.missing_mount.is_none() || dir.holds_a_store());
+        self.list.iter().filter(is_usable).map(|dir| dir.path.as_str())
     }
 
     pub fn hold_a_store(&self) -> bool {
@@ -114,6 +128,9 @@ impl Directories {
             Some((path, None)) if is_needed => found.error(sentence!("root_key_unusable", path = shell_word(path))),
             Some((_, name)) => names.extend(name),
             None if is_needed && names.is_empty() => found.error(sentence!("root_key_missing")),
+            None if !self.can_unwrap && self.list.iter().any(|dir| dir.is_root_key_wrapped) => {
+                found.error(sentence!("root_key_wrapped"));
+            }
             None => {}
         }
         // A directory that missed a change of the key is brought up to date by the server.
@@ -149,6 +166,8 @@ struct Directory {
     store: Option<Store>,
     /// The key's name, which does not reveal it.
     root_key: Option<String>,
+    #[serde(default)]
+    is_root_key_wrapped: bool,
     /// The names of the keys in the files `root-key.NAME`.
     #[serde(default)]
     kept_root_keys: BTreeSet<String>,
@@ -197,6 +216,7 @@ impl Directory {
             exposed: SECRETS.into_iter().find(|name| files::is_public(&dir.join(name))).map(Into::into),
             store: identity.map(|own| Store { cluster: own.cluster.0, id: own.store.0, level: own.feature_level }),
             root_key: key_name(&dir.join(root_key::FILE)),
+            is_root_key_wrapped: stored_key(&dir.join(root_key::FILE)).is_some_and(|key| key.is_wrapped()),
             written_ms: written_s.max().unwrap_or(0).saturating_mul(1000),
             names,
         }
@@ -296,7 +316,7 @@ fn disk_error(dir: &Path, names: &BTreeSet<String>) -> Option<String> {
 fn is_damaged(dir: &Path, name: &str) -> bool {
     let is_intact: fn(&[u8]) -> bool = match name {
         IDENTITY => |bytes| Identity::decode(bytes).is_ok(),
-        root_key::FILE => |bytes| RootKey::parse(bytes).is_ok(),
+        root_key::FILE => |bytes| StoredKey::parse(bytes).is_ok(),
         _ if DOCUMENTS.contains(&name) => |bytes| checked_json::decode::<IgnoredAny>(bytes).is_ok(),
         _ => return false,
     };
@@ -307,5 +327,9 @@ fn is_damaged(dir: &Path, name: &str) -> bool {
 }
 
 fn key_name(path: &Path) -> Option<String> {
-    Some(hex_encode(&RootKey::parse(&files::read(path).ok()?).ok()?.name()))
+    Some(hex_encode(&stored_key(path)?.name()))
+}
+
+fn stored_key(path: &Path) -> Option<StoredKey> {
+    StoredKey::parse(&files::read(path).ok()?).ok()
 }

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::certificates::Certificates;
 use super::directories::Directories;
+use super::encryption::DiskEncryption;
 use super::files;
 use super::finding::{Finding, Findings};
 use super::logs::{Log, Redactor};
@@ -30,6 +31,8 @@ pub struct Facts {
     settings_errors: Vec<String>,
     machine: Machine,
     directories: Directories,
+    #[serde(default)]
+    pub encryption: DiskEncryption,
     certificates: Certificates,
     network: Network,
     server: Server,
@@ -48,6 +51,7 @@ impl Facts {
             is_packaged: setup.is_packaged,
             settings_errors: setup.errors.iter().map(|error| redactor.redact(error)).collect(),
             machine: Machine::gather(setup),
+            encryption: DiskEncryption::gather(setup, directories.usable_paths()),
             certificates: Certificates::gather(setup),
             network: Network::gather(setup, directories.node()),
             server: Server::gather(platform, setup).await,
@@ -66,6 +70,7 @@ impl Facts {
         // A user who cannot read the directories sees neither the server's process nor its key.
         let is_hidden = found.has("dir_unreadable") && !self.server.is_running();
         if !is_hidden {
+            self.encryption.check(&mut found);
             self.network.check(self.server.is_running(), &mut found);
             self.server.check(self.is_packaged || self.directories.hold_a_store(), &mut found);
         }

@@ -11,6 +11,7 @@ mod setup;
 
 mod certificates;
 mod directories;
+mod encryption;
 mod file_systems;
 mod logs;
 mod machine;
@@ -44,11 +45,14 @@ pub async fn run(platform: Platform, args: DoctorArgs) -> Result<(), Failure> {
     let findings = facts.findings();
     let problems = findings.iter().filter(|finding| finding.severity != Severity::Note).count();
     match args.read.output {
-        Output::Json => print_json(&json!({"schema": 1, "healthy": problems == 0, "findings": findings}))?,
+        Output::Json => print_json(
+            &json!({"schema": 1, "healthy": problems == 0, "findings": findings, "encryption": facts.encryption.directories}),
+        )?,
         Output::Table => {
             let list: String = findings.iter().map(|finding| as_text(&screen, finding)).collect();
             let verdict = sentence!(if problems == 0 { "doctor.healthy" } else { "doctor.problems" }, count = problems);
-            print_bytes(format!("{list}{}\n", screen.say_all([&facts.scope(), &verdict])).as_bytes())?;
+            let encrypted = String::from_iter(facts.encryption.summary().iter().map(|line| screen.say(line) + "\n"));
+            print_bytes(format!("{list}{encrypted}{}\n", screen.say_all([&facts.scope(), &verdict])).as_bytes())?;
         }
     }
     if problems == 0 { Ok(()) } else { Err(Failure::failed("")) }

@@ -1,14 +1,17 @@
 //! Finds out how the server is started: from its running process, else from the package, else from our arguments.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
+use clap::builder::{BoolishValueParser, TypedValueParser};
 use clap::{Args, FromArgMatches};
 use cli::failure::Failure;
 use cli::flags::{Access, CREDENTIALS_FILE};
 use cli::input::credentials;
 use cli::input::package::PackageSettings;
 use node::certificates::identity_files::CREDENTIALS;
+use proto::protection::DirectoryUse;
 
 use super::files::{self, Permissions};
 use super::flags::DoctorArgs;
@@ -16,11 +19,17 @@ use crate::commands::arguments;
 use crate::config;
 use crate::config::keys::ADMIN_ADDR;
 use crate::server::flags::ServerArgs;
-use crate::server::settings::{Settings, merged};
+use crate::server::settings::{Settings, merged, state_dir_in};
+use crate::server::surface::other_directories;
+
+/// What the unit of the package gets from systemd.
+const SERVICE_STATE_DIRECTORY: &str = "/var/lib/bixi";
 
 pub struct Setup {
     /// Its settings, with absolute paths.
     pub server: ServerArgs,
+    /// What it writes to besides its data directories.
+    pub other_dirs: Vec<(DirectoryUse, PathBuf)>,
     /// Why it would refuse these settings.
     pub errors: Vec<String>,
     /// `/proc/PID`, if it runs.
@@ -55,7 +64,17 @@ impl Setup {
             None => running_as.or(package.as_ref().and(uid_of("bixi"))).unwrap_or(unsafe { libc::geteuid() }),
         };
         let access = access_to(&server, args.read.access.clone());
-        Ok(Setup { server, errors, process, is_packaged: package.is_some(), uid, access, log: args.log.clone() })
+        let other_dirs = invocation.other_dirs(&server);
+        Ok(Setup {
+            server,
+            other_dirs,
+            errors,
+            process,
+            is_packaged: package.is_some(),
+            uid,
+            access,
+            log: args.log.clone(),
+        })
     }
 }
 
@@ -72,7 +91,9 @@ impl Invocation {
     }
 
     fn of_package(package: &PackageSettings) -> Invocation {
-        Invocation { arguments: package.arguments(), environment: package.0.clone(), working_dir: "/".into() }
+        let mut environment = package.0.clone();
+        environment.entry("STATE_DIRECTORY".to_owned()).or_insert_with(|| SERVICE_STATE_DIRECTORY.to_owned());
+        Invocation { arguments: package.arguments(), environment, working_dir: "/".into() }
     }
 
     fn of_process(process: &Path) -> Invocation {
@@ -97,7 +118,15 @@ impl Invocation {
             .extend(arguments::check(&server_command().name("server"), &matches).err().map(|failure| failure.message));
         let mut server = ServerArgs::from_arg_matches(&matches).map_err(|error| Failure::usage(error.to_string()))?;
         server.config = config.map(absolute).or(server.config.map(|path| self.working_dir.join(path)));
-        if let Err(failure) = Settings::load(server.clone()) {
+        let keys = &mut server.key_service;
+        let places = [&mut server.audit_dir, &mut server.cache_dir, &mut keys.key_command, &mut keys.key_service_ca];
+        for path in places.into_iter().flatten().chain(&mut server.disk_encryption.declare_encrypted) {
+            *path = absolute(&self.working_dir.join(&path));
+        }
+        // Directories that are not encrypted have findings of their own.
+        let mut lenient = server.clone();
+        lenient.disk_encryption.require_encrypted_disks = false;
+        if let Err(failure) = Settings::load(lenient) {
             errors.extend(failure.message.split("\nbixi: ").map(Into::into));
         }
         let mut server = merged(server.clone()).map_or(server, |(complete, ..)| complete);
@@ -108,13 +137,24 @@ impl Invocation {
         Ok((server, errors))
     }
 
+    fn other_dirs(&self, server: &ServerArgs) -> Vec<(DirectoryUse, PathBuf)> {
+        let state = state_dir_in(&server.dirs, &|name| self.environment.get(name).map(OsString::from));
+        let state = state.map(|dir| (DirectoryUse::State, dir.path().to_owned()));
+        let s3 = merged(server.clone()).map(|(_, s3, _)| s3).unwrap_or_default();
+        state.into_iter().chain(other_directories(server, &s3)).collect()
+    }
+
     /// Converts the server's environment variables to flags, because clap reads only the environment of this process.
     fn environment_as_flags(&self) -> Vec<String> {
         let as_flag = |arg: &clap::Arg| {
             let flag = format!("--{}", arg.get_long()?);
             let value = self.environment.get(arg.get_env()?.to_str()?)?;
             let is_given = self.arguments.iter().any(|word| word.split('=').next() == Some(&flag));
-            (!is_given && arg.get_action().takes_values()).then(|| format!("{flag}={value}"))
+            if arg.get_action().takes_values() {
+                return (!is_given).then(|| format!("{flag}={value}"));
+            }
+            let is_on = BoolishValueParser::new().parse_ref(&clap::Command::default(), None, value.as_ref()).ok()?;
+            (is_on && !is_given).then_some(flag)
         };
         server_command().get_arguments().filter_map(as_flag).collect()
     }
