@@ -29,6 +29,7 @@ mkdir -p "$out"
 
 stage() { # PREFIX: what both packages hold
   install -D --strip --strip-program="${cross:+$cross-}strip" "$program" "$1/bin/bixi"
+  install -D "$deploy/encrypt-disk" "$1/sbin/bixi-encrypt-disk"
   install -D -m 644 -t "$1/lib/systemd/system" "$deploy"/*.service
   install -D -m 644 "$deploy/bixi.sysusers" "$1/lib/sysusers.d/bixi.conf"
   "${run[@]}" manual "$1/share/man/man1"

@@ -86,6 +86,8 @@ def test_the_package_holds_program_units_manual_and_completions(deb, tmp_path):
     version = subprocess.check_output([usr / "bin/bixi", "--version"], text=True).split()[1]
     assert f"Version: {version}\n" in control and "libc6 (>=" in control
     assert sorted(os.listdir(usr / "lib/systemd/system")) == ["bixi-volume@.service", "bixi.service"]
+    assert all("\nLimitCORE=0\n" in unit.read_text() for unit in (usr / "lib/systemd/system").iterdir())
+    assert subprocess.check_output([usr / "sbin/bixi-encrypt-disk", "--help"]).startswith(b"usage: bixi-encrypt-disk DEVICE DIR")
     assert os.access(usr / "sbin/mount.bixi", os.X_OK)
     assert os.access(usr / "sbin/umount.fuse.bixi", os.X_OK)
     assert rb"\-\-settle" in gzip.decompress((usr / "share/man/man1/bixi-cluster-upgrade.1.gz").read_bytes())
