@@ -12,7 +12,7 @@
 #   make quick    the quick build of the program, incremental and not optimised, at $(CARGO_TARGET_DIR)/quick/release/bixi
 #   make deb      a Debian package, in ./packages, of the profile dist: every crate is compiled anew and optimised
 #   make tarball  the same for any Linux with glibc 2.31 or later: a static program with units and manual. ARCH=arm64 builds either for ARM
-#   make sim      SEEDS=n seeds of the simulator; SEED=s replays one; VOLUMES=1 works on volumes, STRIPES=1 on volumes with large writes, FILES=1 on files, VERSIONS=1 on versions and locks, EDITS=1 on renames and appends, REACTORS=1 with several reactors, FOLLOWERS=1 with reads at all replicas, NODES=1 with whole nodes that found and join, RECOVERY=1 with the metadata lost and recovered, HOSTS=1 with NVMe hosts and deleted exports, NFS=1 with NFS clients that change their gateway, SITES=1 with two paired sites, REMOTES=1 with backups and replicas in an S3 store, COLD=1 with files that move there, SPACE=1 with compaction and compression on full disks, BUSY=1 with more load than links and processors carry, SECTORS=1 with one damaged sector
+#   make sim      SEEDS=n seeds of the simulator; SEED=s replays one; VOLUMES=1 works on volumes, STRIPES=1 on volumes with large writes, FILES=1 on files, VERSIONS=1 on versions and locks, EDITS=1 on renames and appends, REACTORS=1 with several reactors, FOLLOWERS=1 with reads at all replicas, NODES=1 with whole nodes that found and join, RECOVERY=1 with the metadata lost and recovered, HOSTS=1 with NVMe hosts and deleted exports, NFS=1 with NFS clients that change their gateway, SITES=1 with two paired sites, REMOTES=1 with backups and replicas in an S3 store, COLD=1 with files that move there, SPACE=1 with compaction and compression on full disks, BUSY=1 with more load than links and processors carry, SECTORS=1 with one damaged sector, KEYS=1 with a key service that fails, a theft and a rotation of the secrets
 #   make sim-mixed  SEEDS=n seeds in which nodes run the newest release of tests/previous-revision, are upgraded and go back
 #   make soak     HOURS=n of faults on real processes, disks and networks, with a report; then the parts of endurance: a pool that is overwritten ten times, twenty changes of role at two sites, ARM and `cargo install`
 #   make sim-mutants  hunts every injected bug, MUTANT_SEEDS seeds each, tries it in UNAIMED_SEEDS ordinary seeds, writes docs/internals/injected-bugs.md, and pins the seeds that found them
@@ -103,7 +103,7 @@ BY_FILE := --dist loadfile --no-loadscope-reorder
 WORKLOADS = $(if $(VOLUMES),--volumes) $(if $(STRIPES),--stripes) $(if $(FILES),--files) $(if $(VERSIONS),--versions) $(if $(REACTORS),--reactors) \
             $(if $(NODES),--nodes) $(if $(RECOVERY),--recovery) $(if $(HOSTS),--hosts) $(if $(NFS),--nfs) $(if $(SITES),--sites) $(if $(REMOTES),--remotes) \
             $(if $(SPACE),--space) $(if $(EDITS),--edits) $(if $(COLD),--cold) $(if $(BUSY),--busy) $(if $(SECTORS),--sectors) \
-            $(if $(FOLLOWERS),--followers)
+            $(if $(FOLLOWERS),--followers) $(if $(KEYS),--keys)
 
 PACKAGES := clang libclang-dev cmake make pkg-config protobuf-compiler fuse3 python3-venv curl ca-certificates gcc g++ \
             e2fsprogs xfsprogs iproute2 nftables faketime libnbd-bin qemu-utils fio libacl1-dev rsync git
@@ -111,7 +111,7 @@ PACKAGES := clang libclang-dev cmake make pkg-config protobuf-compiler fuse3 pyt
 TEST_PACKAGES := acl attr libcap2-bin dpkg-dev openssl chromium systemd
 LONG_TEST_PACKAGES := debootstrap systemd-container restic postgresql radosgw ceph-mon ceph-osd fonts-inter fonts-wqy-microhei \
                       slapd ldap-utils nats-server rabbitmq-server default-jdk-headless \
-                      samba samba-ad-provision samba-dsdb-modules samba-vfs-modules tinyproxy-bin
+                      samba samba-ad-provision samba-dsdb-modules samba-vfs-modules tinyproxy-bin swtpm tpm2-tools libtss2-tcti-swtpm0
 deb: PACKAGES += dpkg-dev
 counters: PACKAGES += valgrind
 test e2e: PACKAGES += $(TEST_PACKAGES)
@@ -319,6 +319,7 @@ sim-smoke: programs
 	"$(BIN_SIM)" --from $(FIRST_SEED) --seconds $$(($(SIM_SECONDS) / 10)) --sectors
 	"$(BIN_SIM)" --from $(FIRST_SEED) --seconds $$(($(SIM_SECONDS) / 10)) --nfs
 	"$(BIN_SIM)" --from $(FIRST_SEED) --seconds $$(($(SIM_SECONDS) / 10)) --followers
+	"$(BIN_SIM)" --from $(FIRST_SEED) --seconds $$(($(SIM_SECONDS) / 10)) --keys
 
 # The simulator of `make test` with any flags, for parts of `make test-long`.
 sim-run: programs
@@ -387,7 +388,7 @@ counts: counters programs venv
 	@$(PYTEST) --capture=no --quiet $(ARGS) tests/e2e/test_counts.py tests/faults/test_wire_counts.py tests/faults/test_busy_counts.py
 
 define FIND_CLIENTS
-export PATH="$(CLIENTS)/conda/bin:$$PATH:$(CLIENTS)/orchestrators/bin" NODE_PATH="$(CLIENTS)/node_modules"
+export PATH="$(CLIENTS)/conda/bin:$$PATH:$(CLIENTS)/orchestrators/bin:$(CLIENTS)/vault/bin" NODE_PATH="$(CLIENTS)/node_modules"
 [ ! -x "$(CLIENTS)/tofu/bin/tofu" ] || export BIXI_TEST_TOFU="$${BIXI_TEST_TOFU:-$(CLIENTS)/tofu}"
 endef
 
@@ -457,6 +458,11 @@ clients: setup venv
 	elif [ ! -x "$(CLIENTS)/orchestrators/bin/nomad" ]; then
 	  micromamba create --quiet --yes --prefix "$(CLIENTS)/orchestrators" --override-channels --channel conda-forge \
 	    'kubernetes-server=1.34' 'kubernetes-node=1.34' kubernetes-helm etcd nomad
+	fi
+	if ! command -v micromamba >/dev/null; then
+	  echo "clients: without micromamba, put vault on the path yourself"
+	elif [ ! -x "$(CLIENTS)/vault/bin/vault" ]; then
+	  micromamba create --quiet --yes --prefix "$(CLIENTS)/vault" --override-channels --channel conda-forge vault
 	fi
 	"$(PYTHON)" tests/guest/host_packages.py
 	"$(PYTHON)" tests/guest/disk_packages.py

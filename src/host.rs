@@ -13,7 +13,7 @@ use admin_api::volumes::{HostCredentials, IssueHostCredentials};
 use admin_server::monitor::reporter::Reporter;
 use bytes::Bytes;
 use cli::clients::admin::{Admin, Reply};
-use cli::failure::Failure;
+use cli::failure::{Failure, NOT_PERMITTED};
 use cli::nvme_host::sysfs;
 use client::meta::MetaClient;
 use crypto::hash::{hex_encode, sha256};
@@ -204,6 +204,12 @@ impl Worker for CredentialRenewal {
                 let new = credentials.addresses.iter().filter(|address| !known.contains(address));
                 new.for_each(|address| self.meta.add_address(address));
                 self.due = clock.now() + RENEW_PERIOD;
+            }
+            Err(failure) if failure.exit_code == NOT_PERMITTED && !is_heard => {
+                let what = "the cluster does not serve this host, and refuses its access key: the key was deleted, or its hosts \
+                            were revoked. Stop this process, and start it with another key";
+                tracing::error!(why = failure.message, "{what}");
+                return Err(Problem::new(what, failure.message, self.pause).without_backoff());
             }
             Err(failure) => {
                 tracing::warn!(why = failure.message, "no new certificate yet");

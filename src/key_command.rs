@@ -4,9 +4,11 @@
 //! of the machine can read arguments and the environment.
 
 use std::io::{Read, Write};
+use std::os::fd::AsRawFd;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitStatus, Stdio};
+use std::process::{ChildStderr, Command, ExitStatus, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crypto::secret::Secret;
@@ -21,6 +23,9 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const QUOTED_CHARS_MAX: usize = 200;
 /// A word of this length may be a key in some encoding, so it is not quoted.
 const SECRET_CHARS_MIN: usize = 40;
+/// A line that holds so many digits of the key in a row is not quoted at all.
+const SHARED_DIGITS_MIN: usize = 8;
+const ERRORS_POLL_MS: i32 = 20;
 
 pub struct KeyCommand(pub PathBuf);
 
@@ -58,7 +63,10 @@ impl KeyWrapper for KeyCommand {
             if ended.output.expose().len() > WRAPPED_LEN_MAX {
                 return Err(format!("it writes more than {WRAPPED_LEN_MAX} bytes"));
             }
-            if ended.status.success() { Ok(ended.output) } else { Err(describe_failure(&ended)) }
+            if ended.status.success() {
+                return Ok(ended.output);
+            }
+            Err(describe_failure(&ended, if direction == Direction::Wrap { bytes } else { ended.output.expose() }))
         })
     }
 
@@ -83,19 +91,19 @@ fn start(
     let (sender, end) = oneshot::channel();
     let mut stdin = child.stdin.take().expect("it is piped");
     let stdout = child.stdout.take().expect("it is piped");
-    let mut stderr = child.stderr.take().expect("it is piped");
+    let stderr = child.stderr.take().expect("it is piped");
     let wait = move || {
-        let (output, errors) = std::thread::scope(|threads| {
+        let has_ended = AtomicBool::new(false);
+        std::thread::scope(|threads| {
             // A command that fails may not read its input.
             threads.spawn(move || _ = stdin.write_all(input.expose()));
-            let errors = threads.spawn(move || {
-                let first = read_bounded(&mut stderr);
-                _ = std::io::copy(&mut stderr, &mut std::io::sink());
-                first
-            });
-            (read_bounded(stdout), errors.join().expect("reading does not panic"))
+            let errors = threads.spawn(|| read_errors(stderr, &has_ended));
+            let output = read_bounded(stdout);
+            let status = child.wait();
+            has_ended.store(true, Ordering::Release);
+            let errors = errors.join().expect("reading does not panic");
+            _ = sender.send(status.map(|status| Ended { status, output, errors }));
         });
-        _ = sender.send(child.wait().map(|status| Ended { status, output, errors }));
     };
     std::thread::Builder::new().name("key-command".to_owned()).spawn(wait)?;
     Ok((running, end))
@@ -107,8 +115,28 @@ fn read_bounded(pipe: impl Read) -> Secret<Vec<u8>> {
     bytes
 }
 
+/// The first bytes of the standard error. It does not wait for its end: an agent that the command leaves behind, as ssh and gpg
+/// do, may keep it open.
+fn read_errors(mut pipe: ChildStderr, has_ended: &AtomicBool) -> Secret<Vec<u8>> {
+    let mut kept = Secret::new(Vec::with_capacity(WRAPPED_LEN_MAX));
+    let mut piece = Secret::new(vec![0; WRAPPED_LEN_MAX]);
+    loop {
+        let is_last = has_ended.load(Ordering::Acquire);
+        let mut ready = libc::pollfd { fd: pipe.as_raw_fd(), events: libc::POLLIN, revents: 0 };
+        // SAFETY: it is given one `pollfd`, which lives during the call.
+        if unsafe { libc::poll(&raw mut ready, 1, if is_last { 0 } else { ERRORS_POLL_MS }) } > 0 {
+            let Ok(len @ 1..) = pipe.read(piece.expose_mut()) else { return kept };
+            let room = WRAPPED_LEN_MAX - kept.expose().len();
+            kept.expose_mut().extend_from_slice(&piece.expose()[..len.min(room)]);
+        }
+        if is_last {
+            return kept;
+        }
+    }
+}
+
 /// A script that traces its lines prints the key too, and the message goes to logs and to the console.
-fn describe_failure(ended: &Ended) -> String {
+fn describe_failure(ended: &Ended, key: &[u8]) -> String {
     let errors = Secret::new(String::from_utf8_lossy(ended.errors.expose()).into_owned());
     let line = errors.expose().lines().rfind(|line| !line.trim().is_empty()).unwrap_or_default();
     let may_be_key = |word: &str| {
@@ -118,8 +146,10 @@ fn describe_failure(ended: &Ended) -> String {
     let words =
         line.split(|letter: char| letter.is_whitespace() || letter.is_control()).filter(|word| !word.is_empty());
     let said = Vec::from_iter(words.map(|word| if may_be_key(word) { "(left out)" } else { word })).join(" ");
+    let joined = Vec::from_iter(said.bytes().filter(u8::is_ascii_alphanumeric));
+    let is_of_key = |part: &[u8]| key.windows(part.len()).any(|digits| digits.eq_ignore_ascii_case(part));
     let said: String = said.chars().take(QUOTED_CHARS_MAX).collect();
-    if said.is_empty() {
+    if said.is_empty() || joined.windows(SHARED_DIGITS_MIN).any(is_of_key) {
         format!("it has failed ({})", ended.status)
     } else {
         format!("it has failed ({}): {said}", ended.status)

@@ -52,7 +52,7 @@ pub struct KeyServiceArgs {
     #[arg(long, value_name = "FILE", env = "BIXI_KEY_SERVICE_CA")]
     pub key_service_ca: Option<PathBuf>,
     /// Store the root encryption key only wrapped by this program. It gets `wrap` or `unwrap` as its argument, reads standard
-    /// input and writes standard output
+    /// input and writes standard output. A plain key is 64 hex digits and a newline
     #[arg(long, value_name = "PROGRAM", env = "BIXI_KEY_COMMAND")]
     pub key_command: Option<PathBuf>,
     /// Seconds between two checks that the stored root keys can still be unwrapped

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use crypto::envelope::RootKey;
-use crypto::hash::hex_encode;
+use crypto::hash::{base64_encode, hex_encode};
 use crypto::secret::Secret;
 use futures_util::future::LocalBoxFuture;
 use platform::Platform;
@@ -87,11 +87,10 @@ impl KeySource {
         let text = key.text();
         let answer = wrapper.call(platform, Direction::Wrap, text.expose().as_bytes()).await;
         let answer = answer.map_err(|why| failed(&why))?;
-        let digits = text.expose().trim_end().as_bytes();
         if answer.expose().is_empty() || answer.expose().len() > WRAPPED_LEN_MAX {
             return Err(failed(&format!("it has returned {} bytes", answer.expose().len())));
         }
-        if answer.expose().windows(digits.len()).any(|part| part.eq_ignore_ascii_case(digits)) {
+        if shows(answer.expose(), text.expose()) {
             return Err(failed("its answer contains the plain key"));
         }
         let wrapped = WrappedKey { name: key.name(), has_lain_plain, bytes: answer.expose().clone() };
@@ -129,4 +128,13 @@ impl KeySource {
             self.wrapper().and_then(|wrapper| wrapper.version(&one.bytes).zip(wrapper.version(&other.bytes)));
         versions.is_some_and(|(one, other)| one == other)
     }
+}
+
+/// Whether the answer of a service holds the key's text as it is or in base64, as that of a script which forgets to encrypt.
+fn shows(answer: &[u8], text: &str) -> bool {
+    let digits = text.trim_end().as_bytes();
+    let in_base64 = Secret::new(base64_encode(&digits[..digits.len() / 3 * 3]));
+    let joined = Secret::new(Vec::from_iter(answer.iter().copied().filter(|byte| !byte.is_ascii_whitespace())));
+    let holds = |form: &[u8]| joined.expose().windows(form.len()).any(|part| part.eq_ignore_ascii_case(form));
+    holds(digits) || holds(in_base64.expose().as_bytes())
 }

@@ -4,13 +4,14 @@
 //! Invariants: a file is only ever replaced by one that holds the same key and has just been opened. A key stays in the
 //! keyring whatever the service does later.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
 use crypto::envelope::RootKey;
+use crypto::hash::hex_encode;
 use metaserver::server::keyring::Keyring;
 use platform::Platform;
 use platform::injected::InjectedBug;
@@ -38,6 +39,8 @@ struct SharedStore {
     changing: Mutex<()>,
     /// The keys that have a file, and whether they have lain plain.
     exposure: RefCell<BTreeMap<KeyName, bool>>,
+    /// The key that was last seen in `root-key`.
+    in_use: Cell<Option<KeyName>>,
     /// Why the last check has failed.
     problem: RefCell<Option<String>>,
 }
@@ -116,6 +119,7 @@ impl KeyStore {
             keyring,
             changing: Mutex::new(()),
             exposure: RefCell::default(),
+            in_use: Cell::default(),
             problem: RefCell::default(),
         }))
     }
@@ -153,13 +157,43 @@ impl KeyStore {
         self.source().wraps_at(feature_level(data_dirs))
     }
 
-    /// Unwraps every stored key, and stores anew those that are plain, locked, or wrapped by an older version of the service's key.
+    /// Unwraps every stored key, and stores anew those that are plain, locked, lost, or wrapped by an older version of the
+    /// service's key.
     pub async fn check(&self, data_dirs: &[DataDir]) -> Result<(), NodeError> {
         let _turn = self.0.changing.lock().await;
         let disks = disks(data_dirs);
         let files = self.read_files(&disks).await;
         let unwrapped = self.unwrap_all(&files).await;
-        self.note(self.rewrite_all(&files, unwrapped, feature_level(data_dirs)).await)
+        let rewritten = self.rewrite_all(&files, unwrapped, feature_level(data_dirs)).await;
+        self.note(self.restore_lost(data_dirs, &files).await.and(rewritten))
+    }
+
+    /// Writes a key from memory if no directory has a sound file of it any more. A restart would lose it.
+    async fn restore_lost(&self, data_dirs: &[DataDir], files: &[KeyFile<'_>]) -> Result<(), NodeError> {
+        let lacks_in_use = files.iter().all(|file| file.file_name != FILE);
+        for (name, has_lain_plain) in self.0.exposure.clone().into_inner() {
+            let becomes_in_use = lacks_in_use && self.0.in_use.get() == Some(name);
+            if !becomes_in_use && files.iter().any(|file| file.stored.name() == name) {
+                continue;
+            }
+            let lost =
+                |why: &str| NodeError::new(format!("the files of root key {} are lost: {why}", hex_encode(&name)));
+            let key = self.keyring().named(&name).ok_or_else(|| lost("it was never unwrapped here"))?;
+            let stored =
+                self.source().stored_form(&self.0.platform, feature_level(data_dirs), &key, has_lain_plain).await;
+            let stored = stored.map_err(|error| lost(&error.text))?;
+            let mut written = Err(NodeError::new("there is no directory"));
+            for disk in disks(data_dirs) {
+                let here = match becomes_in_use {
+                    true => root_key::replace(disk, std::slice::from_ref(&stored), &stored).await,
+                    false => root_key::write_named(disk, &stored).await,
+                };
+                written = written.or(here);
+            }
+            written.map_err(|error| lost(&error.text))?;
+            tracing::warn!(key = hex_encode(&name), "the files of a root key were lost, and are written again");
+        }
+        Ok(())
     }
 
     /// Like [`KeyStore::check`], but it does not wait long, and leaves the files to a later check if the service fails.
@@ -193,6 +227,7 @@ impl KeyStore {
             }
             written?;
             self.note_file(&stored);
+            self.0.platform.cover("root key is kept");
         }
         self.keyring().add(key.clone());
         Ok(())
@@ -211,6 +246,7 @@ impl KeyStore {
         }
         let current = forms.get(&current.name()).cloned();
         let current = current.ok_or_else(|| NodeError::new("no directory has a file of the root key in use"))?;
+        self.0.in_use.set(Some(current.name()));
         let all = Vec::from_iter(forms.into_values());
         let mut result = Ok(());
         for disk in disks {
@@ -226,6 +262,7 @@ impl KeyStore {
         let named =
             BTreeSet::from_iter(files.iter().filter(|file| file.file_name != FILE).map(|file| file.stored.name()));
         let in_use = root_key::most_held(disks).await.map(|stored| stored.name());
+        self.0.in_use.update(|before| in_use.or(before));
         files.retain(|file| named.contains(&file.stored.name()) || Some(file.stored.name()) == in_use);
         for file in &files {
             self.note_file(&file.stored);

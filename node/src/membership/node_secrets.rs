@@ -25,7 +25,10 @@ pub(super) async fn keep(
         let here = add_to(&data_dir.disk, &all).await;
         written = written.or(here);
     }
-    written.map(|()| meta.peers().node_secrets().add(all))
+    written?;
+    meta.peers().node_secrets().add(all);
+    meta.platform().cover("node secret is kept");
+    Ok(())
 }
 
 /// Whether this node cannot open the sealing keys.

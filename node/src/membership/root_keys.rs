@@ -99,6 +99,7 @@ impl RootKeys {
             ask.is_dry_run = false;
             self.add_everywhere(others, &ask).await?;
             self.meta.command(Partition(0), Body::UseRootKey(UseRootKey { name: ask.name })).await.map_err(failed)?;
+            self.meta.platform().cover("root key is named in the cluster");
             // The worker `root-key` tries again, and reports a directory that fails.
             _ = self.follow(&new).await;
             self.wait_until_rewrapped().await?;

@@ -184,6 +184,7 @@ impl NodeService {
             identity_files::put(&data_dirs, AUTHORITY_FILE, &new).await?;
         }
         self.install_certificates(&data_dirs, &made).await?;
+        self.platform.cover("authority is exchanged by a step");
         let what = ["it is trusted besides the old one", "it signs", "it alone is trusted"];
         let what = what.get(ask.step.saturating_sub(1) as usize).unwrap_or(&"");
         tracing::info!(authority = %format!("{:016x}", new.serial), "the cluster's authority is exchanged: {what}");

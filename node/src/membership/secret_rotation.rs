@@ -99,6 +99,7 @@ impl SecretRotation {
         }
         platform.cover("rotation of secrets has replaced the root key");
         self.replace_sealing_key(nodes, attempt).await?;
+        platform.cover("sealing key is replaced");
         platform.clock().sleep(KEYS_CACHED).await;
         let exposure = self.wait_until_resealed().await?;
         self.command(Body::EndRotation(attempt)).await?;

@@ -67,7 +67,7 @@ pub async fn exposed(platform: &Platform, args: ExposedSecretsArgs) -> Result<()
         if change.dry_run {
             return end_dry_run(
                 change.output,
-                &format!("would be accepted: {} secrets from before the rotation", list.count),
+                &format!("would be accepted: the secrets from before the rotation ({})", list.count),
             );
         }
         list = admin.call(&AcceptExposedSecrets { generation: list.generation }).await?;
@@ -111,7 +111,7 @@ fn describe(list: &ExposedSecrets) -> String {
     if list.count == 0 {
         parts.push("No secret from before the last rotation is in use.".to_owned());
     } else {
-        parts.push(format!("A thief may know these {} secrets, or may have made them:\n", list.count));
+        parts.push(format!("A thief may know what follows, or may have made it ({} in all):\n", list.count));
         parts.push(as_table(list));
         parts.push(match list.is_accepted {
             true => "They are accepted.".to_owned(),
@@ -121,7 +121,10 @@ fn describe(list: &ExposedSecrets) -> String {
         });
     }
     if list.awaiting_seal > 0 {
-        parts.push(format!("The leader has yet to seal {} stored secrets with the new key.", list.awaiting_seal));
+        parts.push(format!(
+            "The leader is still sealing stored secrets with the new key ({} left).",
+            list.awaiting_seal
+        ));
     }
     parts.join("\n")
 }

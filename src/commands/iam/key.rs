@@ -100,10 +100,9 @@ async fn revoke_hosts(platform: &Platform, request: RevokeHosts, change: &Change
         let deleted = if done.is_deleted { ", and it would be deleted" } else { "" };
         return end_dry_run(change.output, &format!("would be revoked: the hosts of key {key}{deleted}"));
     }
-    let mut text = match done.is_deleted {
-        true => format!("deleted key {key}; {} nodes refuse its hosts", done.confirmed.len()),
-        false => format!("key {key} does not exist; {} nodes refuse the hosts that had it", done.confirmed.len()),
-    };
+    let state = if done.is_deleted { format!("deleted key {key}") } else { format!("key {key} does not exist") };
+    let nodes = printable(&done.confirmed.join(", "));
+    let mut text = if nodes.is_empty() { state } else { format!("{state}; its hosts are refused by: {nodes}") };
     if let Some(until_ms) = done.unnamed_certificates_until_ms {
         text += &format!(
             "\nUntil {}, a host may have a certificate from before the upgrade, which names no key. Only `bixi cluster \

@@ -56,6 +56,8 @@ pub enum Checker {
     Space,
     /// Full links and busy processors fail no request, bring no verdict or election, crowd no chunk and waste few bytes (`busy`).
     Load,
+    /// No root key is lost, made or left plain, and a rotation of the secrets shuts a thief out (`keys`).
+    Secrets,
     /// No task panics, spins, or waits for ever.
     Machine,
     /// The same seed gives the same run.
@@ -65,7 +67,7 @@ pub enum Checker {
 }
 
 impl Checker {
-    pub const ALL: [Checker; 25] = [
+    pub const ALL: [Checker; 26] = [
         Checker::Histories,
         Checker::Bytes,
         Checker::Appends,
@@ -88,6 +90,7 @@ impl Checker {
         Checker::Strays,
         Checker::Space,
         Checker::Load,
+        Checker::Secrets,
         Checker::Machine,
         Checker::Replay,
         Checker::Situations,

@@ -101,6 +101,9 @@ struct Args {
     /// Damage one sector of a small store instead, also with one copy.
     #[arg(long)]
     sectors: bool,
+    /// Run whole nodes with a key service that fails, a theft and a rotation of the secrets instead.
+    #[arg(long)]
+    keys: bool,
     /// Run seeds of a model instead: `index`, a volume's index against a map; `tree`, a tree bucket against a
     /// plain tree; `versions`, flat buckets against plain lists of versions.
     #[arg(long, value_parser = ["index", "tree", "versions"])]
@@ -175,6 +178,7 @@ impl Args {
             space: self.space,
             busy: self.busy,
             sectors: self.sectors,
+            keys: self.keys,
         }
     }
 
@@ -198,6 +202,7 @@ impl Args {
             (self.space, " SPACE=1"),
             (self.busy, " BUSY=1"),
             (self.sectors, " SECTORS=1"),
+            (self.keys, " KEYS=1"),
         ];
         workloads.into_iter().filter_map(|(is_on, variable)| is_on.then_some(variable)).collect()
     }
@@ -423,9 +428,10 @@ fn take(sum: &mut Sum, report: &Report) {
     sum.undecided += report.undecided;
     let is_short =
         report.virtual_seconds < 60.0 || report.operations < crate::checkers::OPERATIONS_MIN || report.faults < 1;
-    // A busy seed is measured by what its links carry, and one with a damaged sector by that sector.
-    let is_measured_otherwise =
-        [crate::busy::MARK, crate::sectors::MARK].iter().any(|mark| report.reached.contains_key(mark));
+    // A busy seed is measured by what its links carry, one with a damaged sector by that sector, and a theft by its end.
+    let is_measured_otherwise = [crate::busy::MARK, crate::sectors::MARK, crate::membership::keys::MARK]
+        .iter()
+        .any(|mark| report.reached.contains_key(mark));
     sum.short += u64::from(is_short && !is_measured_otherwise);
     for (name, count) in &report.reached {
         *sum.reached.entry(name).or_default() += count;

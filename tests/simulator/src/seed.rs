@@ -15,6 +15,7 @@ use crate::founding::found;
 use crate::history::linear::{self, Verdict};
 use crate::hosts::Story;
 use crate::layout::{METAS, Node};
+use crate::membership::keys;
 use crate::previous::REVISION;
 use crate::scarcity::Scarcity;
 use crate::seals::SealStory;
@@ -75,6 +76,8 @@ pub struct Options {
     pub busy: bool,
     /// Damage one sector of a small store (`sectors`) instead.
     pub sectors: bool,
+    /// Run whole nodes with a key service that fails, a theft and a rotation of the secrets (`keys`) instead.
+    pub keys: bool,
 }
 
 impl Options {
@@ -99,6 +102,7 @@ impl Options {
             cold: crate::remotes::cold_files_expose(bug),
             space: SpaceStory::of_bug(bug).is_some(),
             busy: Shortage::of_bug(bug).is_some(),
+            keys: keys::expose(bug),
             ..Options::default()
         }
     }
@@ -122,6 +126,9 @@ impl Options {
 pub fn run(seed: u64, options: &Options) -> Report {
     if options.sectors {
         return crate::sectors::run_seed(seed, options.trace_events);
+    }
+    if options.keys || options.profile.is_some_and(keys::expose) {
+        return keys::run(seed, options.trace_events, options.injected.clone());
     }
     if let Some(shortage) = options.profile.and_then(Shortage::of_bug).or(options.busy.then(|| Shortage::of_seed(seed)))
     {

@@ -91,6 +91,16 @@ pub const VOLUMES: &[&str] = &[
 
 /// Marks that need a rare coincidence; a run need not reach them.
 pub const RARE: &[&str] = &[
+    "key service is asked",
+    "root key is kept",
+    "root key is named in the cluster",
+    "leader without the root key hands over",
+    "authority is exchanged by a step",
+    "rotation of secrets has exchanged the authority",
+    "rotation of secrets has replaced the root key",
+    "node secret is kept",
+    "sealing key is replaced",
+    "thief is shut out",
     "log is shorter than was acknowledged",
     "log behind a snapshot is gone",
     "no room for a snapshot",

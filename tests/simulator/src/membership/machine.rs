@@ -35,7 +35,7 @@ use crate::content::content;
 use crate::workloads::objects::bucket_name;
 
 /// The exit code of an error that may pass. The others ask for an operator.
-const TRANSIENT: u8 = 1;
+pub(super) const TRANSIENT: u8 = 1;
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// The machine's process, until it dies or gives up.
@@ -52,11 +52,20 @@ pub async fn run(site: Rc<Site>, machine: Rc<Machine>, platform: Platform) {
     machine.has_exited.set(true);
 }
 
-/// `bixi cluster init` or `join`. The operator repeats one that was cut short.
 async fn set_up(site: &Site, machine: &Machine, platform: &Platform) -> Result<(), NodeError> {
     let internal = format!("{}:7000", machine.name);
     let name = Some(machine.name.clone());
     let options = NodeOptions { name, internal, zone: machine.zone.clone(), ..NodeOptions::default() };
+    set_up_with(site, machine, platform, options).await
+}
+
+/// `bixi cluster init` or `join`. The operator repeats one that was cut short.
+pub(super) async fn set_up_with(
+    site: &Site,
+    machine: &Machine,
+    platform: &Platform,
+    options: NodeOptions,
+) -> Result<(), NodeError> {
     let result = if machine.is_founder {
         founding::init(platform, &machine.dirs, options).await
     } else {

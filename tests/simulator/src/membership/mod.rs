@@ -3,9 +3,10 @@
 //!
 //! Machines lose power at any moment, also in the middle of `cluster init` and `cluster join`, and are cut off from
 //! each other. Their disks and links turn sick. One may be drained. In the end there must be one cluster, with its voters on different nodes that stay
-//! and spread over the zones, and every node must read every acknowledged object. `recovery` has a story of its own.
+//! and spread over the zones, and every node must read every acknowledged object. `recovery` and `keys` have stories of their own.
 
 mod disaster;
+pub mod keys;
 pub mod machine;
 mod recovery;
 pub mod scripts;
@@ -15,6 +16,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use platform::Platform;
 use platform::fault::DiskFault;
 use platform::injected::InjectedBug;
 use platform::sim::{SimOptions, Simulation};
@@ -64,7 +66,9 @@ async fn story(site: Rc<Site>) {
 
 fn start_machines(site: &Rc<Site>) {
     for machine in &site.machines {
-        site.simulation.platform().tasks().spawn(keep_running(site.clone(), machine.clone())).detach();
+        let own_site = site.clone();
+        let process = move |machine, platform| machine::run(own_site.clone(), machine, platform);
+        site.simulation.platform().tasks().spawn(keep_running(site.clone(), machine.clone(), process)).detach();
     }
 }
 
@@ -112,7 +116,10 @@ async fn read_all(site: &Site) {
 }
 
 /// Starts the machine's process whenever none runs, as systemd does.
-async fn keep_running(site: Rc<Site>, machine: Rc<Machine>) {
+async fn keep_running<F>(site: Rc<Site>, machine: Rc<Machine>, process: impl Fn(Rc<Machine>, Platform) -> F)
+where
+    F: Future<Output = ()> + 'static,
+{
     let clock = site.simulation.platform().clock().clone();
     loop {
         if machine.has_exited.replace(false) {
@@ -125,7 +132,7 @@ async fn keep_running(site: Rc<Site>, machine: Rc<Machine>) {
             }
             let platform = site.simulation.node(&machine.name);
             let is_cut_short = site.draw.chance(0.3);
-            platform.tasks().spawn(machine::run(site.clone(), machine.clone(), platform.clone())).detach();
+            platform.tasks().spawn(process(machine.clone(), platform.clone())).detach();
             // Setting up and starting take milliseconds, which the other faults would rarely hit.
             if is_cut_short && site.has_faults.get() {
                 clock.sleep(site.draw.millis(0, 30)).await;

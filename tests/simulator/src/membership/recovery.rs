@@ -103,7 +103,7 @@ pub(super) async fn story(site: Rc<Site>) {
 }
 
 /// As if the metadata had a disk of its own, and that had died.
-fn lose_replica(site: &Site, machine: &Machine) {
+pub(super) fn lose_replica(site: &Site, machine: &Machine) {
     site.fault(format!("{} loses its replica", machine.name));
     let nothing = site.simulation.disk_image(&machine.name, "/nothing");
     for dir in &machine.dirs {
@@ -112,7 +112,7 @@ fn lose_replica(site: &Site, machine: &Machine) {
     }
 }
 
-async fn recover_despite_crashes(
+pub(super) async fn recover_despite_crashes(
     site: &Rc<Site>,
     machine: &Rc<Machine>,
     from: Option<PathBuf>,

@@ -93,6 +93,24 @@ fn nodes_found_and_join_one_cluster_and_spread_its_voters_while_they_crash() {
 }
 
 #[test]
+fn no_key_is_lost_and_a_thief_is_shut_out_while_nodes_crash_and_the_key_service_fails() {
+    let options = Options { keys: true, ..Options::default() };
+    let reports: Vec<Report> = (0..2).map(|seed| passes(seed, &options)).collect();
+    assert!(reports.iter().all(|report| report.reached["thief is shut out"] == 1 && report.faults > 0));
+    assert_eq!(reports[0].trace_hash, run(0, &options).trace_hash);
+}
+
+#[test]
+fn injected_bugs_of_keys_and_their_rotation_are_found() {
+    is_found(InjectedBug::WrappedKeyNotCompared, 40);
+    is_found(InjectedBug::UnwrappedKeyNotNamed, 40);
+    is_found(InjectedBug::LockedKeyCountsAsMissing, 10);
+    is_found(InjectedBug::OldVersionOfServiceKeyKept, 20);
+    is_found(InjectedBug::JoinDuringRotation, 20);
+    is_found(InjectedBug::NodeSecretNotSpread, 10);
+}
+
+#[test]
 fn hosts_read_what_they_wrote_and_deleted_exports_are_fenced() {
     let options = Options { hosts: true, ..Options::default() };
     let reports: Vec<Report> = (0..6).map(|seed| passes(seed, &options)).collect();
@@ -236,6 +254,7 @@ fn seeds_that_found_bugs_pass() {
                 space: has("--space"),
                 busy: has("--busy"),
                 nfs: has("--nfs"),
+                keys: has("--keys"),
                 ..Options::default()
             },
         );
