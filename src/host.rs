@@ -89,6 +89,7 @@ pub async fn connect(platform: &Platform, admin: Admin, purpose: Purpose, owner:
         tls,
         due,
         pause,
+        is_refused: false,
     });
     Ok(meta)
 }
@@ -156,6 +157,8 @@ struct CredentialRenewal {
     tls: MutualTls,
     due: Instant,
     pause: Duration,
+    /// The log has said that its key is refused.
+    is_refused: bool,
 }
 
 impl Worker for CredentialRenewal {
@@ -192,6 +195,7 @@ impl Worker for CredentialRenewal {
         let nodes = (!self.is_standalone).then_some(&self.meta);
         match fetch_credentials(&self.admin, nodes, self.purpose, &self.host).await {
             Ok((credentials, standalone)) => {
+                self.is_refused = false;
                 self.is_standalone = standalone.is_some();
                 self.meta.peers().redirect_all(standalone);
                 let held = &credentials.certificates;
@@ -208,7 +212,9 @@ impl Worker for CredentialRenewal {
             Err(failure) if failure.exit_code == NOT_PERMITTED && !is_heard => {
                 let what = "the cluster does not serve this host, and refuses its access key: the key was deleted, or its hosts \
                             were revoked. Stop this process, and start it with another key";
-                tracing::error!(why = failure.message, "{what}");
+                if !std::mem::replace(&mut self.is_refused, true) {
+                    tracing::error!(why = failure.message, "{what}");
+                }
                 return Err(Problem::new(what, failure.message, self.pause).without_backoff());
             }
             Err(failure) => {

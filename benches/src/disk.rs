@@ -250,6 +250,7 @@ async fn calls(platform: &Platform) -> Result<Vec<Figure>, BenchDiskError> {
         tls: None,
         incarnation: Default::default(),
         revocations: Default::default(),
+        refusal_log: Default::default(),
         budget: Budget::new(64 * MIB),
         slow: CALL_TIMEOUT,
         look_again: LOOK_AGAIN,

@@ -30,6 +30,7 @@ pub fn internal(peers: &Peers, budget_bytes: usize) -> ServerConfig {
         tls: peers.tls().cloned(),
         incarnation: peers.incarnation().clone(),
         revocations: peers.revocations().clone(),
+        refusal_log: Default::default(),
         budget: Budget::new(budget_bytes),
         slow: Duration::from_secs(1),
         look_again: LOOK_AGAIN,

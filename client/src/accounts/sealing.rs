@@ -146,8 +146,8 @@ fn cannot_open(row: &SealingRow) -> ObjectError {
     ObjectError::Damaged(match row.generation {
         0 => "the sealing key cannot be opened".to_owned(),
         generation => format!(
-            "the sealing key cannot be opened without node secret {generation}; copy node-secrets.json from another node into a \
-             directory of this one, and restart it"
+            "the sealing key cannot be opened without node secret {generation}; copy node-secrets.json from another node or from \
+             your backup of the keys into a directory of this one, and restart it"
         ),
     })
 }

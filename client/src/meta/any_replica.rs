@@ -123,6 +123,7 @@ mod tests {
                 tls: None,
                 incarnation: Default::default(),
                 revocations: Default::default(),
+                refusal_log: Default::default(),
                 budget: rpc::budget::Budget::new(1 << 20),
                 slow: CALL_TIMEOUT,
                 look_again: CALL_TIMEOUT,

@@ -20,6 +20,7 @@ pub mod incarnation;
 mod links;
 pub mod node_secrets;
 pub mod peers;
+pub mod refusal_log;
 pub mod replica_readers;
 pub mod request;
 pub mod revocations;

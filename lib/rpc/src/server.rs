@@ -25,6 +25,7 @@ use crate::budget::Budget;
 use crate::call::{Call, Handler, Reply, run};
 use crate::handshake;
 use crate::incarnation::{Incarnation, superseded};
+use crate::refusal_log::RefusalLog;
 use crate::revocations::Revocations;
 use crate::socket::Socket;
 use crate::wire::{Incoming, Outgoing, WireError};
@@ -42,6 +43,8 @@ pub struct ServerConfig {
     pub incarnation: Incarnation,
     /// The hosts that are refused.
     pub revocations: Revocations,
+    /// The refusals that were logged lately.
+    pub refusal_log: RefusalLog,
     /// Payload bytes held for requests in flight, all connections together.
     pub budget: Budget,
     /// Requests slower than this are logged, with their request id.
@@ -134,10 +137,14 @@ pub fn spawn_connection(platform: &Platform, stream: Stream, config: ServerConfi
     let inner = platform.clone();
     platform.tasks().spawn(async move {
         let peer = stream.peer_addr();
-        match connection(inner, stream, config, handler).await {
+        let refusal_log = config.refusal_log.clone();
+        match connection(inner.clone(), stream, config, handler).await {
             Ok(()) => {}
             Err(error @ (WireError::Closed | WireError::Io(_))) => tracing::debug!(%peer, %error, "connection ended"),
-            Err(error) => tracing::warn!(%peer, %error, "connection refused"),
+            Err(error) if refusal_log.is_news(&peer, error.to_string(), inner.clock().now()) => {
+                tracing::warn!(%peer, %error, "connection refused");
+            }
+            Err(error) => tracing::debug!(%peer, %error, "connection refused again"),
         }
     });
 }

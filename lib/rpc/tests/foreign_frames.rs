@@ -51,6 +51,7 @@ impl Served {
             tls: None,
             incarnation: Default::default(),
             revocations: Default::default(),
+            refusal_log: Default::default(),
             budget: Budget::new(1 << 20),
             slow: Duration::from_secs(60),
             look_again: LOOK_AGAIN,

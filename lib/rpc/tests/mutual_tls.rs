@@ -91,6 +91,7 @@ async fn server_that_looks(platform: &Platform, tls: MutualTls, look_again: Dura
         tls: Some(tls),
         incarnation: Default::default(),
         revocations: Default::default(),
+        refusal_log: Default::default(),
         budget: Budget::new(64 << 20),
         slow: Duration::from_secs(5),
         look_again,

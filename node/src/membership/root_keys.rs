@@ -83,8 +83,11 @@ impl RootKeys {
             }
         };
         if new.name() == previous.name() {
-            let text = "the .next file holds the key in use: move it over the file of --root-key, and keep the old key. Then \
-                        put a new key in the .next file on every node";
+            let file = self.report().source;
+            let text = format!(
+                "{file}.next holds the key in use: move it over {file}, and keep the old key. Then put a new key in the .next \
+                 file on every node"
+            );
             return Err(NodeError::conflict(text));
         }
         let mut ask = AddRootKey {

@@ -29,6 +29,7 @@ use rpc::call::{CallError, Reply};
 use rpc::peers::split_address;
 use types::ids::StoreId;
 
+use super::rotation_state::UNDER_WAY;
 use super::service::NodeService;
 use crate::NodeError;
 use crate::certificates::identity_files::{self, IdentityFiles};
@@ -86,6 +87,11 @@ impl NodeService {
         let unused = self.draw_authority()?;
         for (address, name) in nodes {
             self.send_step(address, &unused, exchange::ASK).await.map_err(|why| {
+                if why.contains(UNDER_WAY) {
+                    return NodeError::conflict(format!(
+                        "nothing was changed, because {UNDER_WAY} on node {name}. If that was interrupted, try again in a minute"
+                    ));
+                }
                 NodeError::conflict(format!(
                     "nothing was changed, because node {name} at {address} does not take part: {why}. If it is down, start it. \
                      If it is stolen or gone, run `bixi cluster remove {name} --lost --yes`"

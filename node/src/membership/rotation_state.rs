@@ -10,6 +10,8 @@ use tokio::sync::Mutex;
 
 /// A rotation without a message for this long counts as abandoned.
 pub(super) const ABANDONED_AFTER: Duration = Duration::from_secs(60);
+/// A node's refusal of a second exchange.
+pub(super) const UNDER_WAY: &str = "another exchange of the authority is under way";
 
 #[derive(Clone, Copy)]
 pub(super) struct Rotation {
@@ -33,7 +35,7 @@ impl RotationState {
         let is_on = |one: &Rotation| !one.is_over && now.saturating_since(one.heard) < ABANDONED_AFTER;
         let is_other = |one: &Rotation| one.authority != authority && (step > exchange::TRUST || is_on(one));
         match &*current {
-            Some(other) if is_other(other) => return Err("another exchange of the authority is under way"),
+            Some(other) if is_other(other) => return Err(UNDER_WAY),
             _ if step == exchange::ASK => return Ok(()),
             None if step != exchange::TRUST => return Err("it has not heard of that exchange; give the command again"),
             _ => {}

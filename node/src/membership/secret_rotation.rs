@@ -63,8 +63,8 @@ impl SecretRotation {
         Ok(nodes)
     }
 
-    /// Rotates the secrets of the nodes whose names the operator has confirmed. Returns what the thief still knows.
-    pub async fn run(&self, confirmed: &BTreeSet<String>) -> Result<(Nodes, ExposureView), NodeError> {
+    /// Like [`SecretRotation::check`], but it also fails unless the nodes have just the names that the operator has confirmed.
+    pub async fn check_confirmed(&self, confirmed: &BTreeSet<String>) -> Result<Nodes, NodeError> {
         let nodes = self.check().await?;
         let names = BTreeSet::from_iter(nodes.values().cloned());
         if names != *confirmed || names.len() != nodes.len() {
@@ -74,6 +74,12 @@ impl SecretRotation {
                  Remove any that is not yours with `bixi cluster remove NAME --lost --yes`"
             )));
         }
+        Ok(nodes)
+    }
+
+    /// Rotates the secrets of the confirmed nodes. Returns what the thief still knows.
+    pub async fn run(&self, confirmed: &BTreeSet<String>) -> Result<(Nodes, ExposureView), NodeError> {
+        let nodes = self.check_confirmed(confirmed).await?;
         let attempt = RotationAttempt { attempt: self.meta().platform().random().next_u64() };
         let exposure = self.take_steps(&nodes, attempt).await.map_err(|error| {
             let text = format!(

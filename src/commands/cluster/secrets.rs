@@ -37,7 +37,7 @@ pub async fn rotate(platform: &Platform, args: RotateSecretsArgs) -> Result<(), 
     let admin = Admin::new(platform, &Access { timeout: change.access.timeout.max(TIMEOUT_MIN_S), ..change.access })?;
     let mut nodes = Vec::from_iter(nodes.iter().map(|name| name.trim().to_owned()));
     if nodes.is_empty() || change.dry_run {
-        let present = admin.call(&RotateSecrets { nodes: Vec::new(), dry_run: true }).await?.body.nodes;
+        let present = admin.call(&RotateSecrets { nodes: nodes.clone(), dry_run: true }).await?.body.nodes;
         if change.dry_run {
             return end_dry_run(change.output, &format!("would get new secrets: {}", describe_nodes(&present)));
         }
@@ -46,7 +46,13 @@ pub async fn rotate(platform: &Platform, args: RotateSecretsArgs) -> Result<(), 
         }
         nodes = present.into_iter().map(|node| node.name).collect();
     }
-    let done = admin.call(&RotateSecrets { nodes, dry_run: false }).await?;
+    let done = admin.call(&RotateSecrets { nodes, dry_run: false }).await.map_err(|mut failure| {
+        if failure.is_temporary() {
+            failure.message +=
+                ". The rotation may not be finished, and no node can join until it is: run the command again";
+        }
+        failure
+    })?;
     let is_cluster = done.nodes.iter().any(|node| !node.address.is_empty());
     let authority = if is_cluster { "the certificate authority, " } else { "" };
     let text = format!(
@@ -105,7 +111,7 @@ fn describe_nodes(nodes: &[RotatingNode]) -> String {
 
 fn describe(list: &ExposedSecrets) -> String {
     if list.generation == 0 {
-        return "The secrets were never rotated. After a theft, run `bixi cluster rotate-secrets`.".to_owned();
+        return "The secrets were never rotated to the end, as far as this metadata knows. After a theft, run `bixi cluster rotate-secrets`.".to_owned();
     }
     let mut parts = Vec::new();
     if list.count == 0 {

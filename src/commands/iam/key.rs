@@ -32,7 +32,8 @@ pub enum KeyCommand {
         /// for up to 30 days. It takes keys of IAM users too
         #[arg(long)]
         revoke_hosts: bool,
-        /// With --revoke-hosts: the key was deleted earlier, or is that of a session
+        /// With --revoke-hosts: the key was deleted earlier, or is that of a session. A session's id covers only the hosts of that
+        /// one session, and does not end it
         #[arg(long, requires = "revoke_hosts")]
         even_if_unknown: bool,
         #[command(flatten)]
@@ -100,9 +101,13 @@ async fn revoke_hosts(platform: &Platform, request: RevokeHosts, change: &Change
         let deleted = if done.is_deleted { ", and it would be deleted" } else { "" };
         return end_dry_run(change.output, &format!("would be revoked: the hosts of key {key}{deleted}"));
     }
-    let state = if done.is_deleted { format!("deleted key {key}") } else { format!("key {key} does not exist") };
+    let state = if done.is_deleted { format!("deleted key {key}") } else { format!("no permanent key {key} exists") };
     let nodes = printable(&done.confirmed.join(", "));
     let mut text = if nodes.is_empty() { state } else { format!("{state}; its hosts are refused by: {nodes}") };
+    if !done.is_deleted && request.even_if_unknown {
+        text += "\nIf this is the id of a session, that session stays valid, and further sessions that it begins are not covered. \
+                 Revoke the key that began it, or delete its role.";
+    }
     if let Some(until_ms) = done.unnamed_certificates_until_ms {
         text += &format!(
             "\nUntil {}, a host may have a certificate from before the upgrade, which names no key. Only `bixi cluster \

@@ -13,13 +13,14 @@ use node::membership::host_credentials::Applicant;
 use proto::operations::Body;
 use proto::query::health::{AskHealth, ServerReport};
 use proto::refusal::Refusal;
-use proto::revoked_hosts::{self, DAY_MS, HOST_CERTIFICATE_DAYS, RevokedHostsRow};
+use proto::revoked_hosts::{self, DAY_MS, HOST_CERTIFICATE_DAYS, KEY_LEN_MAX, RevokedHostsRow};
 use proto::roles::Roles;
 use proto::{ask, level};
 use types::ids::Partition;
 
 use super::AdminCall;
 use super::errors::{meta_error, object_error};
+use crate::listener::permissions::require_no_role;
 
 /// How long the nodes have to confirm: a heartbeat brings the list, and the next health report says so.
 const CONFIRMATION_PATIENCE: Duration = Duration::from_secs(5);
@@ -37,7 +38,15 @@ impl Handle<RevokeHosts> for AdminCall {
     async fn handle(&self, request: RevokeHosts) -> ApiResult<RevokedHosts> {
         let RevokeHosts { access_key, even_if_unknown, dry_run } = request;
         self.require_level(level::REVOKED_HOSTS).await?;
+        require_no_role(self.parts.gateway.config.audit.roles.as_ref(), &access_key)?;
         let kind = self.kind_of_key(&access_key).await?;
+        let is_blank = |letter: char| letter.is_whitespace() || letter.is_control();
+        if kind == KeyKind::Absent && (!(1..=KEY_LEN_MAX).contains(&access_key.len()) || access_key.contains(is_blank))
+        {
+            return Err(ApiError::invalid(format!(
+                "the id of an access key has 1 to {KEY_LEN_MAX} bytes, and no spaces"
+            )));
+        }
         if kind == KeyKind::Absent && !even_if_unknown && !self.revoked_hosts().await?.lists(&access_key) {
             return Err(ApiError::not_found(
                 "there is no such access key. If it was deleted earlier, or is that of a session, add --even-if-unknown",

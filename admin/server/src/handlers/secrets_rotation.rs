@@ -30,7 +30,8 @@ impl Handle<RotateSecrets> for AdminCall {
             let rotation = SecretRotation { root_keys, node: parts.node_service.clone(), accounts };
             let rotate = async move {
                 match dry_run {
-                    true => rotation.check().await.map(|nodes| (nodes, None)),
+                    true if confirmed.is_empty() => rotation.check().await.map(|nodes| (nodes, None)),
+                    true => rotation.check_confirmed(&confirmed).await.map(|nodes| (nodes, None)),
                     false => rotation.run(&confirmed).await.map(|(nodes, exposure)| (nodes, Some(describe(exposure)))),
                 }
             };

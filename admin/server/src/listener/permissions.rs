@@ -62,10 +62,18 @@ pub fn authorize(roles: Option<&Roles>, sender: &Identity, route: &Route, parame
         Access::Root => return Err(denied("only the root user may do this")),
         Access::Public | Access::AnyKey => {}
     }
-    if route.method == "DELETE" && roles.is_some_and(|roles| roles.of(parameters).is_some()) {
-        return Err(denied("this key has an administrator's role; take it out of [audit.roles] first"));
+    if route.method == "DELETE" {
+        require_no_role(roles, parameters)?;
     }
     Ok(Identity { is_root, ..sender.clone() })
+}
+
+/// Fails for the key of an administrator, which no other administrator may delete or revoke.
+pub fn require_no_role(roles: Option<&Roles>, access_key: &str) -> ApiResult<()> {
+    match roles.and_then(|roles| roles.of(access_key)) {
+        Some(_) => Err(denied("this key has an administrator's role; take it out of [audit.roles] first")),
+        None => Ok(()),
+    }
 }
 
 /// Fails if the role of an operator who has signed in denies the admin API. A handler judges its own actions too.

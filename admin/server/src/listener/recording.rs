@@ -14,7 +14,7 @@ use serde_json::Value;
 use telemetry::audit::note::AuditNote;
 
 /// The fields of request bodies that are recorded. The first that is present names the resource.
-const FIELDS: [&str; 43] = [
+const FIELDS: [&str; 45] = [
     "bucket",
     "name",
     "remote",
@@ -54,6 +54,8 @@ const FIELDS: [&str; 43] = [
     "new_name",
     "as_of_ms",
     "only",
+    "access_key",
+    "nodes",
     "dry_run",
     "provider",
     "role",

@@ -82,6 +82,7 @@ async fn start_server(peers: &Peers, address: &str) -> String {
         tls: None,
         incarnation: Default::default(),
         revocations: Default::default(),
+        refusal_log: Default::default(),
         budget: Budget::new(100),
         slow: PATIENCE,
         look_again: LOOK_AGAIN,

@@ -68,6 +68,7 @@ fn with_caller(story: impl AsyncFnOnce(Simulation, Caller) + 'static) {
         tls: None,
         incarnation: Default::default(),
         revocations: Default::default(),
+        refusal_log: Default::default(),
         budget: Budget::new(100 * MIB),
         slow: Duration::MAX,
         look_again: LOOK_AGAIN,

@@ -70,7 +70,7 @@ impl StoredSecrets<'_> {
     fn reseal_field(&self, field: &SealedField<'_>, exposed: &mut Vec<Vec<u8>>) -> Option<Vec<u8>> {
         let (_, secret) = self.keys.open(field.context, field.sealed).filter(|(by, _)| *by != self.keys.seals_by())?;
         if self.generation > 0 && field.listed_as.is_some() {
-            exposed.push(self.fingerprint(secret.expose()));
+            exposed.push(self.fingerprint(field, secret.expose()));
         }
         let mut nonce = [0; NONCE_LEN];
         self.context.platform.random().fill(&mut nonce);
@@ -109,7 +109,8 @@ impl StoredSecrets<'_> {
             let (sealed_by, secret) = self.keys.open(field.context, field.sealed)?;
             let is_old = sealed_by != self.keys.seals_by();
             view.old_seal_count += u64::from(is_old);
-            let mark = (!is_old).then(|| keys::exposed_secret(self.generation, &self.fingerprint(secret.expose())));
+            let mark =
+                (!is_old).then(|| keys::exposed_secret(self.generation, &self.fingerprint(&field, secret.expose())));
             resealed.push((field.listed_as?, mark));
             None
         };
@@ -130,8 +131,10 @@ impl StoredSecrets<'_> {
     }
 
     /// It is keyed, so that a copy of the metadata does not help to guess a weak secret.
-    fn fingerprint(&self, secret: &[u8]) -> Vec<u8> {
-        hmac_sha256(self.keys.newest().derive("exposed secrets").expose(), &[secret])[..FINGERPRINT_LEN].to_vec()
+    fn fingerprint(&self, field: &SealedField<'_>, opened: &[u8]) -> Vec<u8> {
+        let secret = field.secret_part(opened);
+        hmac_sha256(self.keys.newest().derive("exposed secrets").expose(), &[secret.expose()])[..FINGERPRINT_LEN]
+            .to_vec()
     }
 }
 

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use crypto::hash::{base64_decode, base64_encode};
+use crypto::secret::Secret;
 use proto::bucket::SettingKind;
 use proto::keys::table;
 use proto::migration::{SEALED_FOR, SourceRow};
@@ -17,6 +18,17 @@ pub(super) struct SealedField<'a> {
     pub sealed: &'a [u8],
     /// `None` if it is sealed although it opens nothing, or if another field is listed for the same secret.
     pub listed_as: Option<ExposedSecret>,
+}
+
+impl SealedField<'_> {
+    /// The part of the opened field that a thief can use. An event target is JSON, in which other settings may change.
+    pub fn secret_part(&self, opened: &[u8]) -> Secret<Vec<u8>> {
+        let is_target = self.listed_as.as_ref().is_some_and(|listed| listed.kind() == SecretKind::EventTarget);
+        let target: Value = is_target.then(|| serde_json::from_slice(opened).ok()).flatten().unwrap_or_default();
+        // A webhook without a token is opened by its URL.
+        let part = ["token", "password", "url"].into_iter().find_map(|name| target[name].as_str());
+        Secret::new(part.map_or(opened, str::as_bytes).to_vec())
+    }
 }
 
 /// Returns the bytes that are to replace those of the field, if any.
@@ -52,7 +64,8 @@ pub(super) fn visit_secrets(key: &[u8], value: &[u8], visit: &mut Visit<'_>) -> 
         }
         [table::SITE] => {
             let mut row: SiteRow = proto::decode(value).ok()?;
-            fields.show(OF_SITE_LINK, &mut row.sealed_credentials, listed(SecretKind::SitePairing, &row.name, ""));
+            let name = row.peer.as_ref().map_or(&row.name, |peer| &peer.name);
+            fields.show(OF_SITE_LINK, &mut row.sealed_credentials, listed(SecretKind::SitePairing, name, ""));
             proto::encode(&row)
         }
         [table::REMOTE, ..] => fields.of_remote(proto::decode(value).ok()?),

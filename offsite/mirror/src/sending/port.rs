@@ -67,6 +67,7 @@ async fn current_config(
             secret: own.secret,
             incarnation: Incarnation::default(),
             revocations: Default::default(),
+            refusal_log: Default::default(),
             budget: Budget::new(BUDGET_BYTES),
             slow: SLOW,
             look_again: LOOK_AGAIN,

@@ -41,8 +41,8 @@ use crate::sickness::TINY_ECHO_BYTES;
 pub const MARK: &str = "thief is shut out";
 /// The steps at which power is cut, each with how often a node reaches it in one rotation.
 const ROOT_KEY_STEPS: [(&str, u64); 3] = [(ASKED, 4), ("root key is kept", 2), ("root key is named in the cluster", 1)];
-const SECRET_STEPS: [(&str, u64); 5] = [
-    ("authority is exchanged by a step", 3),
+const AUTHORITY_STEPS: [(&str, u64); 1] = [("authority is exchanged by a step", 3)];
+const SECRET_STEPS: [(&str, u64); 4] = [
     ("rotation of secrets has exchanged the authority", 1),
     ("rotation of secrets has replaced the root key", 1),
     ("node secret is kept", 1),
@@ -334,7 +334,11 @@ impl Story {
             let (_, exposure) = rotation.run(&names).await?;
             if exposure.old_seal_count == 0 { Ok(()) } else { Err("a stored secret is not sealed anew".into()) }
         };
-        self.interrupt(&[&SECRET_STEPS[..], &ROOT_KEY_STEPS].concat(), rotate.clone()).await?;
+        let later_steps = [&SECRET_STEPS[..], &ROOT_KEY_STEPS].concat();
+        self.interrupt(if self.site.draw.chance(0.3) { &AUTHORITY_STEPS } else { &later_steps }, rotate.clone())
+            .await?;
+        // The thief asks while the operator reads the error.
+        self.sleep(self.site.draw.millis(0, 10_000)).await;
         self.until(async || {
             self.files.rotation_count.update(|count| count + 1);
             self.on(self.any_member(), rotate.clone()).await.inspect_err(|error| self.site.log(&error.to_string()))
