@@ -38,6 +38,9 @@ ELSEWHERE = {
     "docs/start/containers.md": "tests/packages/test_containers.py",
     "docs/start/migration.md": "tests/e2e/test_migrate.py",
     "docs/start/minio.md": "tests/e2e/test_minio_differences.py",
+    "docs/operate/disk-encryption.md": "tests/e2e/test_disk_encryption_guest.py",
+    "docs/operate/key-service.md": "tests/e2e/test_key_service.py",
+    "docs/operate/theft.md": "tests/e2e/test_secret_rotation.py",
     "docs/operate/monitoring.md": "tests/e2e/test_monitoring.py",
     "docs/operate/mounts.md": "tests/faults/test_mount_outages.py",
     "docs/reference/performance.md": "benches/compare.py",
@@ -562,6 +565,9 @@ def test_runbooks(lab, pages):
     pages["event-target-down"].leave("bixi event-target add")  # test_event_brokers.py
     # It names them without their arguments. test_event_brokers.py, the tests of signing in and `test_cold_data` run them.
     pages["protection-left-behind"].leave("bixi event-target add", "bixi sign-in map", "bixi class set")
+    pages["root-key-exposed"].leave("bixi cluster finalize", "bixi kms rotate-root-key")  # test_key_service.py
+    pages["rotation-unfinished"].leave("bixi cluster rotate-secrets")  # test_secret_rotation.py
+    pages["old-secrets-in-use"].leave("bixi cluster exposed-secrets")
     pages["check-overdue"].leave("bixi backup rehearse")  # test_backup_proofs.py
     pages["replica-damaged"].leave("bixi meta recover")  # test_recovery.py, test_damaged_replicas.py
     pages["data-damaged"].leave("bixi volume accept-loss")  # test_damaged_data.py
