@@ -22,7 +22,9 @@ from xml.etree import ElementTree
 
 import pytest
 
+from daemons import installed
 from harness import program, wait_for
+from key_services import assert_nowhere
 
 ROOT = pathlib.Path(__file__).parents[2]
 DOCS = ROOT / "docs"
@@ -39,8 +41,6 @@ ELSEWHERE = {
     "docs/start/migration.md": "tests/e2e/test_migrate.py",
     "docs/start/minio.md": "tests/e2e/test_minio_differences.py",
     "docs/operate/disk-encryption.md": "tests/e2e/test_disk_encryption_guest.py",
-    "docs/operate/key-service.md": "tests/e2e/test_key_service.py",
-    "docs/operate/theft.md": "tests/e2e/test_secret_rotation.py",
     "docs/operate/monitoring.md": "tests/e2e/test_monitoring.py",
     "docs/operate/mounts.md": "tests/faults/test_mount_outages.py",
     "docs/reference/performance.md": "benches/compare.py",
@@ -275,7 +275,7 @@ class Lab:
         assert holder.stdout.readline() == "up\n"
         return holder
 
-    def machine(self) -> Machine:
+    def machine(self, *more_shared: str) -> Machine:
         number = len(self.holders)
         name = chr(ord("a") + number - 1)
         root = self.folder / name
@@ -289,7 +289,7 @@ class Lab:
         for path, text in (files | {f"opt/bin/{tool}": f"#!/bin/sh\n{text}\n" for tool, text in STAND_INS.items()}).items():
             (root / path).write_text(text)
             (root / path).chmod(0o755)
-        shared = sorted({"/usr", "/etc/alternatives", "/etc/ssl", sys.prefix, sys.base_prefix})
+        shared = sorted({"/usr", "/etc/alternatives", "/etc/ssl", sys.prefix, sys.base_prefix, *more_shared})
         holder = self.hold(["--mount", "--net", "--uts", "--pid", "--kill-child"], BOOT, root, name, program(), *shared)
         cable = f"link add {name}-port up master switch type veth peer name eth0 netns {holder.pid}"
         subprocess.run([*enter(self.switch, "net net"), "ip", *cable.split()], check=True)
@@ -496,6 +496,173 @@ def test_changing_keys_keeps_every_key(lab, page):
     assert len(keys) == 3 and {path.read_text() for path in (b.root / "etc/bixi").iterdir()} == keys
 
 
+def machine_with_vault(lab: Lab) -> Machine:
+    """Vault runs on the machine's own loopback, as vault.example.com, and the machine trusts its certificate."""
+    folder = str(pathlib.Path(installed("vault")).resolve().parent)
+    machine = lab.machine(folder)
+    machine.run(
+        f"mkdir /vault; PATH=$PATH:{folder}; echo 127.0.0.1 vault.example.com >>/etc/hosts",
+        "VAULT_ADDR=https://vault.example.com:8200 VAULT_TOKEN=operator SSL_CERT_FILE=/vault/vault-ca.pem",
+    )
+    return machine
+
+
+def start_empty_vault(machine: Machine) -> None:
+    """It keeps its keys only in memory."""
+    tls = "-dev-tls -dev-tls-san=vault.example.com -dev-tls-cert-dir=/vault"
+    machine.start_beside(f"vault server {tls} -dev-listen-address=127.0.0.1:8200 -dev-root-token-id=operator")
+    machine.until("vault read sys/mounts/secret")
+
+
+def stop_beside(machine: Machine) -> None:
+    machine.run("kill $(cat /run/beside)")
+    machine.until("! [ -e /proc/$(cat /run/beside)/exe ]")
+
+
+def start_tpm(machine: Machine) -> None:
+    """swtpm lacks the kernel's resource manager, so the stand-in takes turns and frees what a call has left."""
+    device = "swtpm:host=127.0.0.1,port=2321"
+    flush = f"tpm2_flushcontext --tcti={device}"
+    creds = f'exec {installed("systemd-creds")} --tpm2-device={device} "$@"'
+    machine.write(
+        "/opt/bin/systemd-creds",
+        f"#!/bin/sh\nexec 9>/run/tpm; flock 9; {flush} --loaded-session; {flush} --transient-object\n{creds}\n",
+    )
+    machine.run("chmod +x /opt/bin/systemd-creds; mkdir /tpm")
+    ports = "--server type=tcp,bindaddr=127.0.0.1,port=2321 --ctrl type=tcp,bindaddr=127.0.0.1,port=2322"
+    machine.start_beside(f"{installed('swtpm')} socket --tpm2 --tpmstate dir=/tpm --flags not-need-init,startup-clear {ports}")
+    machine.until(f"{flush} --loaded-session")
+
+
+def store_encrypted_object(machine: Machine, name: str) -> None:
+    machine.run(f"head -c 100K /dev/urandom >{name}", f"aws s3 cp {name} s3://kept/{name} --sse AES256")
+
+
+def wait_findings(machine: Machine, prefix: str, *codes: str) -> None:
+    found = set()
+
+    def are_so() -> bool:
+        found.clear()
+        found.update(one["code"] for one in machine.json("bixi encryption")["findings"] if one["code"].startswith(prefix))
+        return found == set(codes)
+
+    try:
+        wait_for(f"the findings are {codes}", are_so, pause=0.3)
+    except AssertionError as error:
+        raise AssertionError(f"{error}: {found}") from None
+
+
+@pytest.mark.long
+@follows("docs/operate/key-service.md")
+def test_a_key_service_and_the_copy_for_the_safe(lab, page):
+    """A server with a plain key moves to Vault. It loses Vault and gets a TPM, loses that and has nothing, and gets a new Vault."""
+    a = machine_with_vault(lab)
+    *prepare, with_vault = page.under("Vault and OpenBao")
+    (with_tpm,), (export,) = page.under("A command"), page.under("A copy for the safe")
+    names = []
+
+    def check_and_store() -> None:
+        for name in names:
+            a.run(f"bixi object cat s3://kept/{name} | cmp - {name}")
+        names.append(f"object{len(names)}")
+        store_encrypted_object(a, names[-1])
+
+    def rotate_and_export(export: str) -> str:
+        wait_findings(a, "root_key", "root_key_exposed")
+        before = a.read("/disk1/root-key").split()[1]
+        a.run(*page.under("Moving a cluster to a service"))
+        wait_findings(a, "root_key")
+        assert a.read("/disk1/root-key").split()[1] != before
+        safe = a.run(export)
+        assert_nowhere(safe.split(), a.root / "disk1")
+        return safe
+
+    def lose_service_and_put_back(safe: str) -> None:
+        stop_beside(a)
+        a.run("systemctl stop bixi", "cp /disk1/root-key* .")
+        a.run("cat >/disk1/root-key", "rm /disk1/copy-of-root-key", input=safe)
+
+    def check_name() -> None:
+        a.until("bixi encryption | grep $(cut -d ' ' -f 2 root-key)")
+
+    a.run("bixi server /disk1")
+    a.sign_in()
+    a.store()
+    check_and_store()
+
+    start_empty_vault(a)
+    a.run(*prepare, with_vault)
+    check_and_store()
+    safe = rotate_and_export(with_vault.replace("server", "kms export-root-key"))
+    check_and_store()
+
+    lose_service_and_put_back(safe)
+    start_tpm(a)
+    a.write("/usr-local-wrap", page.fenced("bash"))
+    a.run("mount -t tmpfs none /usr/local/bin", "install /usr-local-wrap /usr/local/bin/wrap", with_tpm)
+    check_name()
+    check_and_store()
+    older, safe = safe, rotate_and_export(export)
+    assert len(safe.split()) == 3 and set(safe.split()[1:]) == set(older.split())
+
+    lose_service_and_put_back(safe)
+    for _ in range(2):
+        a.run("bixi server /disk1")
+        check_name()
+        check_and_store()
+        wait_findings(a, "root_key")
+    assert a.run("bixi kms export-root-key /disk1") == safe
+
+    start_empty_vault(a)
+    a.run(*prepare, with_vault)
+    check_and_store()
+    assert_nowhere(safe.split(), a.root / "disk1")
+
+
+@pytest.mark.long
+@follows("docs/operate/theft.md")
+def test_after_a_theft(lab, page):
+    a, b, c, d = lab.cluster(4)
+    a.store()
+    store_encrypted_object(a, "secret")
+
+    host, made = lab.machine(), a.json("bixi key create --user root")
+    host.write("/home/credentials", f"access_key={made['access_key']}\nsecret_key={made['secret_key']}\n")
+    a.run("bixi bucket create home --kind tree")
+    host.start_beside("bixi mount home /mnt --admin-addr 10.0.0.1:9001 --credentials credentials")
+    host.until("mountpoint /mnt")
+    write = "timeout -s KILL 8 dd if=/dev/urandom of=/mnt/file bs=4k count=1 conv=fsync"
+    host.run(write)
+    a.run(*page.under("A host or an access key", KEY=made["access_key"]))
+    host.start_beside(f"sh -c '{write} && touch written'")
+    a.wait_whole()
+
+    remove, look, rotate, exposed, accept = page.under("A node, or a disk that is not encrypted", NAME="d")
+    d.run("ip link set eth0 down")
+    a.run(remove, look)
+    assert "d (" not in a.run(f"script -qec {shlex.quote(rotate)} /dev/null", input="yes\n")
+    old = a.run("echo $access_key").strip()
+    new = a.json("bixi key create --user root")["access_key"]
+    a.run(page("bixi key delete", KEY=old))
+    a.until(f"grep -q {new} /disk1/credentials")
+    a.sign_in()
+    assert old not in a.run("bixi key list")
+    a.run("cp /disk1/root-key* /disk1/node-secrets.json .")
+    assert "No secret from before" in a.run(exposed)
+    a.run(accept)
+    wait_findings(a, "old_secrets")
+
+    # The thief's node is let back onto the network.
+    d.run("ip link set eth0 up")
+    assert d.attempt("bixi bucket create stolen --timeout 5").returncode
+    assert not (host.root / "home/written").exists()
+    a.check_stored()
+    for machine in (b, c):
+        machine.sign_in()
+        machine.run("bixi object cat s3://kept/secret >secret")
+        assert (machine.root / "home/secret").read_bytes() == (a.root / "home/secret").read_bytes()
+
+
 @pytest.mark.long
 @follows("docs/operate/cluster.md")
 def test_several_machines(lab, page):
@@ -545,7 +712,9 @@ def test_maintenance(lab, page):
 
 
 @pytest.mark.long
-@follows(*(name for name in RUNBOOKS if "/site-" not in name and name not in [*BACKUP_RUNBOOKS, *REPLICATION_RUNBOOKS, *ELSEWHERE]))
+@follows(
+    *(name for name in RUNBOOKS if "/site-" not in name and name not in [*BACKUP_RUNBOOKS, *REPLICATION_RUNBOOKS, *ELSEWHERE])
+)
 def test_runbooks(lab, pages):
     """The commands are run on a cluster. Provoking each alert is left to test_findings.py."""
     a, b, c, d = lab.cluster(4, redundancy="")
@@ -641,9 +810,16 @@ def test_backups_in_a_remote(lab, pages):
 @follows("docs/use/replication.md", *REPLICATION_RUNBOOKS)
 def test_replication(lab, pages):
     far, home = lab.server("--s3-addr 0.0.0.0:9000"), lab.server()
-    far.run("bixi bucket create store", "aws s3api put-bucket-versioning --bucket store --versioning-configuration Status=Enabled")
+    far.run(
+        "bixi bucket create store", "aws s3api put-bucket-versioning --bucket store --versioning-configuration Status=Enabled"
+    )
     key, secret = far.run("echo $access_key $secret_key").split()
-    home.run(f"BIXI_REMOTE_SECRET_KEY={secret}", "bixi bucket create photos", "echo text >photo", "bixi object cp photo s3://photos/photo")
+    home.run(
+        f"BIXI_REMOTE_SECRET_KEY={secret}",
+        "bixi bucket create photos",
+        "echo text >photo",
+        "bixi object cp photo s3://photos/photo",
+    )
     for name in ("replication", "replication-behind", "replication-failed"):
         home.run(*pages[name].all(URL="http://10.0.0.1:9000/store", KEY=key, NAME="cloud", BUCKET="photos"))
     far.until("bixi object cat s3://store/photo | grep -qx text")
@@ -774,7 +950,12 @@ def test_operating_one_server(lab, pages):
 
 
 @pytest.mark.long
-@follows(*(f"docs/use/{name}.md" for name in ["access", "encryption", "events", "iam", "lifecycle", "quotas", "billing", "s3", "versions"]))
+@follows(
+    *(
+        f"docs/use/{name}.md"
+        for name in ["access", "encryption", "events", "iam", "lifecycle", "quotas", "billing", "s3", "versions"]
+    )
+)
 def test_using_objects(lab, pages):
     a = lab.machine()
     dirs = " ".join(f"/disk{number}" for number in range(1, 12))
