@@ -134,7 +134,7 @@ def attached(key: Caller, volume: str, folder):
             host.kill()
 
 
-def test_the_mount_of_a_revoked_key_reads_and_writes_nothing_and_another_goes_on(server):
+def test_the_mount_of_a_revoked_key_reads_nothing_and_another_goes_on(server):
     with Tree(server) as tree:
         key = user_key(server)
         stolen, other = mount_with(tree, key), tree.mount()
@@ -145,12 +145,11 @@ def test_the_mount_of_a_revoked_key_reads_and_writes_nothing_and_another_goes_on
         assert (done["is_deleted"], len(done["confirmed"]), done["unconfirmed"]) == (True, 1, [])
         assert done["unnamed_certificates_until_ms"] is None
         assert not reads(tree, stolen) and reads(tree, other)
-        assert errno_of((stolen.path / "planted").mkdir) in (errno.EIO, errno.EACCES) and not (other.path / "planted").exists()
         assert key.principal.raw.send("GET", "/").code == "InvalidAccessKeyId"
         assert Principal(server.access).iam.list_access_keys(UserName=key.name)["AccessKeyMetadata"] == []
-        assert not server.ask("key", "delete", id_of(key), "--revoke-hosts")["is_deleted"], "it can be repeated"
 
 
+@pytest.mark.long
 def test_no_host_is_revoked_by_the_last_root_key_an_unknown_key_or_a_stranger(server):
     root, stranger = server.access.access_key, Caller(server, new_account(server))
     for flags in ((), ("--dry-run",), ("--even-if-unknown",)):
@@ -170,7 +169,7 @@ def test_no_host_is_revoked_by_the_last_root_key_an_unknown_key_or_a_stranger(se
 @pytest.mark.long
 def test_a_text_that_is_no_id_of_a_key_revokes_nothing(server):
     for dry_run in (False, True):
-        for text in ("", "x" * 5000):
+        for text in ("", "x" * 5000, " PASTED", "two\nlines"):
             server.api("keys/revoke-hosts", {"access_key": text, "even_if_unknown": True, "dry_run": dry_run}, status=400)
 
 
@@ -206,7 +205,7 @@ def test_the_hosts_of_a_key_that_was_deleted_earlier_work_until_they_are_revoked
         server.run("key", "delete", id_of(key))
         assert works(tree, mount)
         revoke(server, id_of(key), code=NOT_FOUND)
-        assert "does not exist" in revoke(server, id_of(key), "--even-if-unknown")
+        assert not server.ask("key", "delete", id_of(key), "--revoke-hosts", "--even-if-unknown")["is_deleted"]
         assert not reads(tree, mount)
 
 
@@ -251,11 +250,15 @@ def test_one_session_is_revoked_by_its_own_id_and_its_key_works_on(server):
 
 
 @pytest.mark.long
-def test_a_revoked_session_gets_no_certificate_by_way_of_another_role(server):
-    session = role_session(server, user_key(server).principal)
+def test_the_id_of_a_session_does_not_cover_further_sessions_and_the_command_says_what_does(server):
+    key = user_key(server)
+    session = role_session(server, key.principal)
     with Tree(server) as tree:
         mount = mount_with(tree, further := role_session(server, session.principal))
-        revoke(server, id_of(session), "--even-if-unknown")
+        said = revoke(server, id_of(session), "--even-if-unknown")
+        assert "that session stays valid" in said and "Revoke the key that began it" in said
+        assert works(tree, mount)
+        revoke(server, id_of(key))
         assert further.send("POST /v1/trees/credentials", {"host": "again"}).status == 403
         assert not reads(tree, mount)
 
@@ -268,7 +271,9 @@ def test_a_revoked_mount_stays_out_of_a_restarted_standalone_server_and_can_be_u
         revoke(server, id_of(key))
         server.kill()
         server.start()
+        assert not server.ask("key", "delete", id_of(key), "--revoke-hosts")["is_deleted"], "it can be repeated"
         assert reads(tree, other)
+        assert errno_of((stolen.path / "planted").mkdir) in (errno.EIO, errno.EACCES) and not (other.path / "planted").exists()
         stays("it reads nothing", lambda: not reads(tree, stolen), 3)
         wait_for("its log says why", lambda: "revoked" in stolen.log.read_text())
         subprocess.run(["umount", stolen.path], check=True, timeout=60)
@@ -319,7 +324,7 @@ def test_only_the_security_administrator_revokes_and_the_audit_log_names_the_key
 @pytest.mark.long
 def test_the_key_of_an_administrator_is_not_deleted_with_its_hosts(administrators):
     security, auditor = administrators["security"], administrators["audit"]
-    for flags in ((), ("--revoke-hosts",)):
+    for flags in ((), ("--revoke-hosts", "--dry-run"), ("--revoke-hosts",)):
         assert "[audit.roles]" in security.refused(NOT_PERMITTED, "key", "delete", id_of(auditor), *flags)
     auditor.bixi("audit", "verify")
 

@@ -120,11 +120,7 @@ def wait_ready(nodes: list) -> None:
 def test_a_rotation_ends_temporary_credentials_and_lists_the_keys_and_exports_that_go_on(server):
     used, before = InUse(server), held(server)
     session, guest = used.session(), Nbd(server.nbd).go(used.export["name"])
-    assert "never rotated" in server.run(*EXPOSED)
-    server.run(*ROTATE, "--dry-run", code=DRY_RUN)
-    assert "--nodes" in server.run(*ROTATE, code=USAGE)
-    assert "nothing was changed" in server.run(*ROTATE, "--nodes", "other", code=CONFLICT)
-    assert held(server) == before and answer_to(session, server) == 200
+    assert answer_to(session, server) == 200
 
     listed = server.ask(*ROTATE, "--yes")["exposed"]
     assert answer_to(session, server) in (400, 403) and answer_to(used.session(), server) == 200
@@ -134,12 +130,19 @@ def test_a_rotation_ends_temporary_credentials_and_lists_the_keys_and_exports_th
     assert (listed["count"], listed["awaiting_seal"]) == (3, 0)
     old = {("root_credentials", server.access.access_key), ("iam_key", used.user.access.access_key), ("export", used.export["id"])}
     assert exposed(server) == old
-
-    server.kill()
-    server.start()
     used.check(server)
-    assert answer_to(session, server) in (400, 403)
     assert not [secret for secret in node_secrets(server.dirs[0]) if secret in server.log.read_text()]
+
+
+@pytest.mark.long
+def test_a_dry_run_and_an_unconfirmed_or_wrong_list_of_nodes_change_nothing(server):
+    session, before = InUse(server).session(), held(server)
+    server.run(*ROTATE, "--dry-run", code=DRY_RUN)
+    assert "--nodes" in server.run(*ROTATE, code=USAGE)
+    for flags in ((), ("--dry-run",)):
+        server.run(*ROTATE, "--nodes", "other", *flags, code=CONFLICT)
+    assert held(server) == before and answer_to(session, server) == 200
+    assert server.ask(*EXPOSED)["generation"] == 0
 
 
 @pytest.mark.long
@@ -209,7 +212,7 @@ def test_the_finding_ends_when_the_old_secrets_are_replaced(server):
 
 @pytest.mark.long
 def test_an_acceptance_ends_the_finding_until_the_next_rotation(server):
-    assert "never rotated" in server.run(*EXPOSED, "--accept")
+    assert not server.ask(*EXPOSED, "--accept")["is_accepted"]
     server.run(*ROTATE, "--yes")
     server.run(*EXPOSED, "--accept", "--dry-run", code=DRY_RUN)
     for generation in (0, 2):
@@ -399,8 +402,9 @@ def test_a_crash_of_a_standalone_server_at_any_step_loses_nothing(tmp_path):
             server.start()
             used.check(server)
         assert server.ask(*ROTATE, "--yes")["exposed"]["awaiting_seal"] == 0
+        server.kill()
+        server.start()
         assert answer_to(session, server) in (400, 403)
-        server.restart()
         used.check(server)
 
 
