@@ -494,6 +494,16 @@ class Suspension(Feature):
         wait_for("it has ended", lambda: story.root.raw.send("GET", "/").status == 200)
 
 
+class Rotation(Feature):
+    """All secrets of the cluster are replaced between the old and the new texts."""
+
+    def between_writes(self, story):
+        session = story.root.holder(story.root.sts.get_session_token()["Credentials"])
+        session.s3.list_buckets()
+        story.bixi("cluster", "rotate-secrets", "--yes")
+        refused("ExpiredToken", session.s3.list_buckets)
+
+
 class SignIn(Feature):
     """A person whose role may read only the open key. Each cluster has its own mappings of groups."""
 
@@ -592,6 +602,7 @@ FEATURES = {
     "nfs-locks": NfsLocks(),
     "website": Website(),
     "target": StoredTarget(),
+    "rotation": Rotation(),
     # These come last, because their checks change the two keys.
     "renames": Renames(),
     "appends": Appends(),

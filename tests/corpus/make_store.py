@@ -45,6 +45,8 @@ def server(root: pathlib.Path) -> harness.Server:
     nbd = f"127.0.0.1:{harness.free_port()}"
     running = nfs.NfsServer(root, "--nbd-addr", nbd, dirs=[root / f"d{number}" for number in (1, 2, 3)])
     running.nbd = nbd
+    if (key := root / "d1/root-key").exists() and key.read_bytes().startswith(b"bixi-wrapped-key"):
+        running.extra += WRAPPING
     return running
 
 
@@ -868,6 +870,25 @@ def check_striped_changes(running):
     client.disconnect()
 
 
+# Since this level a command wraps the root keys, hosts are revoked, and the secrets have generations.
+SECRETS = 44
+WRAPPING = ("--key-command", str(pathlib.Path(__file__).resolve().parent / "wrap-key"))
+
+
+def fill_secrets(running):
+    """The secrets that the other checks use are then sealed by the second sealing key, and the exports are named by the first."""
+    stolen = json.loads(tell(running, "key", "create", "--user", "root", "--output", "json"))
+    tell(running, "key", "delete", stolen["access_key"], "--revoke-hosts")
+    tell(running, "cluster", "rotate-secrets", "--yes")
+
+
+def check_secrets(running):
+    exposed = json.loads(tell(running, "cluster", "exposed-secrets", "--output", "json"))
+    assert exposed["generation"] == 1 and exposed["awaiting_seal"] == 0
+    assert {"root_credentials", "export", "remote_credentials"} <= {secret["kind"] for secret in exposed["secrets"]}
+    assert all(path.read_bytes().startswith(b"bixi-wrapped-key-1 ") for path in running.dirs[0].glob("root-key*"))
+
+
 def check_all(server, level: int) -> None:
     """Reads back what a store of this level was made with."""
     if level >= NFS4:
@@ -921,6 +942,8 @@ def check_all(server, level: int) -> None:
         check_key_use(server)
     if level >= STRIPED_CHANGES:
         check_striped_changes(server)
+    if level >= SECRETS:
+        check_secrets(server)
 
 
 if __name__ == "__main__":
@@ -929,6 +952,8 @@ if __name__ == "__main__":
         running = server(root)
         if harness.feature_level(harness.program()) >= COLD_FILES:
             running.extra += webhdfs.port_flags()
+        if harness.feature_level(harness.program()) >= SECRETS:
+            running.extra += WRAPPING
         running.start()
         fill(running.client())
         check(running.client())
@@ -975,6 +1000,8 @@ if __name__ == "__main__":
             fill_nfs4(running)
         if running.status()["upgrade"]["level"] >= NFS_OPENS:
             fill_nfs_opens(running)
+        if running.status()["upgrade"]["level"] >= SECRETS:
+            fill_secrets(running)
         if running.status()["upgrade"]["level"] >= STRIPED_CHANGES:
             fill_striped_changes(running)
         # Killed, not stopped: the store must be opened by recovery.

@@ -517,6 +517,7 @@ mod indexes;
 mod ledger;
 mod nfs_clients;
 mod pages;
+mod secrets;
 mod sites;
 mod tenants;
 mod tiering;

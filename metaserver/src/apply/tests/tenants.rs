@@ -244,7 +244,7 @@ fn resealing_replaces_only_the_row_that_was_read() {
     let key = keys::entity(5, "user/ann");
     for (read, value) in [("old", "new"), ("old", "stale")] {
         let rows = vec![ResealedRow { key: key.clone(), value: value.into(), replaces: crc64(read.as_bytes()) }];
-        world.succeed(Body::ResealSecrets(ResealSecrets { rows, is_last: false }));
+        world.succeed(Body::ResealSecrets(ResealSecrets { rows, ..ResealSecrets::default() }));
     }
     assert_eq!(world.store.get(&key).expect("store is sound").as_deref(), Some(&b"new"[..]));
     assert_eq!(world.stored::<AccountRow>(&keys::account(5)).generation, 2);
