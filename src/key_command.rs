@@ -29,7 +29,7 @@ const ERRORS_POLL_MS: i32 = 20;
 
 pub struct KeyCommand(pub PathBuf);
 
-struct Ended {
+struct CommandOutput {
     status: ExitStatus,
     output: Secret<Vec<u8>>,
     errors: Secret<Vec<u8>>,
@@ -81,7 +81,7 @@ fn start(
     program: &Path,
     direction: Direction,
     input: &[u8],
-) -> std::io::Result<(Running, oneshot::Receiver<std::io::Result<Ended>>)> {
+) -> std::io::Result<(Running, oneshot::Receiver<std::io::Result<CommandOutput>>)> {
     let mut command = Command::new(program);
     command.arg(if direction == Direction::Wrap { "wrap" } else { "unwrap" }).env_remove("BIXI_ROOT_SECRET_KEY");
     let mut child =
@@ -102,7 +102,7 @@ fn start(
             let status = child.wait();
             has_ended.store(true, Ordering::Release);
             let errors = errors.join().expect("reading does not panic");
-            _ = sender.send(status.map(|status| Ended { status, output, errors }));
+            _ = sender.send(status.map(|status| CommandOutput { status, output, errors }));
         });
     };
     std::thread::Builder::new().name("key-command".to_owned()).spawn(wait)?;
@@ -136,7 +136,7 @@ fn read_errors(mut pipe: ChildStderr, has_ended: &AtomicBool) -> Secret<Vec<u8>>
 }
 
 /// A script that traces its lines prints the key too, and the message goes to logs and to the console.
-fn describe_failure(ended: &Ended, key: &[u8]) -> String {
+fn describe_failure(ended: &CommandOutput, key: &[u8]) -> String {
     let errors = Secret::new(String::from_utf8_lossy(ended.errors.expose()).into_owned());
     let line = errors.expose().lines().rfind(|line| !line.trim().is_empty()).unwrap_or_default();
     let may_be_key = |word: &str| {

@@ -1,5 +1,6 @@
 """Accounts own volumes and trees: what each key reaches, and which hosts and ports do."""
 
+import hmac
 import json
 import pathlib
 import subprocess
@@ -286,6 +287,19 @@ def test_plain_names_on_the_nbd_and_nfs_ports_serve_only_the_root_account(server
     client = nfs.Client(server)
     assert client.read(client.lookup(client.mount(f"/{own['bucket']}/dir"), "file")) == SECRET
     assert nfs.status(client.mount, f"/{foreign['bucket']}") == nfs.status(client.mount, "/nothing") == "NOENT"
+
+
+def test_the_clusters_secret_which_every_host_has_makes_no_handle_for_a_tenants_tree(server, root, anna):
+    def plain_handle(file: bytes) -> bytes:
+        key = hmac.digest((server.dirs[0] / "identity").read_bytes()[64:96], b"bixi nfs handle", "sha256")
+        return (signed := own[:4] + file) + hmac.digest(key, signed, "sha256")[: len(own) - len(signed)]
+
+    client = nfs.Client(server)
+    own = client.mount(f"/{furnish(root)['bucket']}")
+    assert plain_handle(own[4:20]) == own
+    export = anna.bixi("export", "create", "--tree", furnish(anna)["bucket"], "--from", "127.0.0.1", "--any-port")
+    exported = client.mount(f"/{export['name']}")
+    assert nfs.status(client.stat, exported) == "OK" and nfs.status(client.stat, plain_handle(exported[12:28])) == "STALE"
 
 
 def test_exports_only_ends_plain_names_and_their_handles(tmp_path):

@@ -56,6 +56,8 @@ pub struct RotatedSecrets {
     pub nodes: Vec<RotatingNode>,
     /// What a thief still knows; absent after a dry run.
     pub exposed: Option<ExposedSecrets>,
+    /// The leader is still wrapping the keys of volumes and the named keys by the new root encryption key.
+    pub is_rewrapping: bool,
 }
 
 /// A node in a rotation.

@@ -51,7 +51,8 @@ impl Admission {
         }
     }
 
-    /// Clients receive handles without an export only for trees that are served by their plain names.
+    /// A handle without an export opens only a tree that is served by its plain name. Its tag does not prove that, because its
+    /// key follows from the cluster's secret, which every host and every thief of one has.
     pub async fn admit(&self, peer: &Peer, handle: &[u8]) -> Result<AdmittedFile> {
         if let Some(export) = handles::export_of(handle) {
             let (export, id) = self.exports.admit(export, handle, peer).await?;
@@ -61,7 +62,9 @@ impl Admission {
         if !self.serves_plain_names(peer) {
             return Err(Errno::Stale.into());
         }
-        let bucket_name = self.trees.name(id.bucket).await;
+        // Without a leader the client is asked to try again.
+        let served = self.trees.plain_name(id.bucket).await.map_err(|_| Status(nfsstat3::NFS3ERR_JUKEBOX))?;
+        let bucket_name = served.ok_or(Errno::Stale)?;
         peer.note_plain_use(id.bucket, &bucket_name)?;
         Ok(AdmittedFile { export: None, id, bucket_name })
     }

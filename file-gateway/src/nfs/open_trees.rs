@@ -93,14 +93,15 @@ impl OpenTrees {
         mode::is_directory(found.mode).then_some(FileId { bucket, inode: found.inode }).ok_or(Errno::NotDirectory)
     }
 
-    /// The name of a tree, for the ledger. It is empty if the tree is gone, or if no leader answers.
-    pub async fn name(&self, bucket: BucketId) -> Arc<str> {
+    /// The name of a tree that is served by its plain name. `None` if it is gone, or belongs to a tenant.
+    pub async fn plain_name(&self, bucket: BucketId) -> Result<Option<Arc<str>>> {
         if let Some(name) = self.names.borrow().get(&bucket) {
-            return Arc::clone(name);
+            return Ok(Some(Arc::clone(name)));
         }
-        let Ok(all) = self.objects.list_buckets(None).await else { return Arc::default() };
-        let name = all.into_iter().find(|one| one.id == bucket).unwrap_or_default().name;
-        Arc::clone(self.names.borrow_mut().entry(bucket).or_insert(name.into()))
+        let all = self.objects.list_buckets(None).await.map_err(errno)?;
+        let owners = self.served_accounts().await?;
+        let served = all.into_iter().find(|one| one.id == bucket && owners.contains(&one.owner));
+        Ok(served.map(|one| Arc::clone(self.names.borrow_mut().entry(bucket).or_insert(one.name.into()))))
     }
 
     /// Returns the open tree of a bucket, and starts its mount if necessary. The caller must have checked that the

@@ -174,7 +174,7 @@ pub struct NodeJoined {
     #[prost(bool, tag = "9")]
     pub was_always_wrapped: bool,
     #[prost(message, repeated, tag = "10")]
-    pub node_secrets: Vec<crate::sealing::NodeSecret>,
+    pub node_secrets: Vec<NodeSecret>,
 }
 
 impl std::fmt::Debug for NodeJoined {
@@ -329,6 +329,23 @@ pub struct DiskLoad {
     pub shards: u64,
     #[prost(uint64, tag = "3")]
     pub bytes: u64,
+}
+
+/// A secret that only nodes have. It wraps the sealing keys of one generation. As a request, it asks a node to keep it durably.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Message)]
+#[prost(skip_debug)]
+pub struct NodeSecret {
+    /// Several secrets have the same generation if a rotation was interrupted. The metadata uses at most one of them.
+    #[prost(uint64, tag = "1")]
+    pub generation: u64,
+    #[prost(bytes = "vec", tag = "2")]
+    pub secret: Vec<u8>,
+}
+
+impl std::fmt::Debug for NodeSecret {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("NodeSecret").field("generation", &self.generation).finish_non_exhaustive()
+    }
 }
 
 /// Why a question about leaving disks has no answer yet.

@@ -136,23 +136,6 @@ pub struct ResealedRow {
     pub replaces: u64,
 }
 
-/// A secret that only nodes have. It wraps the sealing keys of one generation. As a request, it asks a node to keep it durably.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Message)]
-#[prost(skip_debug)]
-pub struct NodeSecret {
-    /// Several secrets have the same generation if a rotation was interrupted. The metadata uses at most one of them.
-    #[prost(uint64, tag = "1")]
-    pub generation: u64,
-    #[prost(bytes = "vec", tag = "2")]
-    pub secret: Vec<u8>,
-}
-
-impl std::fmt::Debug for NodeSecret {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("NodeSecret").field("generation", &self.generation).finish_non_exhaustive()
-    }
-}
-
 /// Begins or ends a rotation of the secrets.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct RotationAttempt {

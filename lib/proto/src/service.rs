@@ -98,7 +98,7 @@ pub enum Request {
     HasRootKey(root_key::HasRootKey),
     /// To a node: a further node secret.
     #[prost(message, tag = "50")]
-    AddNodeSecret(crate::sealing::NodeSecret),
+    AddNodeSecret(crate::members::NodeSecret),
     /// To the leader: a snapshot for a backup.
     #[prost(message, tag = "41")]
     BeginBackup(backup::BeginBackup),

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use crypto::sealing_key::{SealingKey, SealingKeys};
 use platform::shared::Shared;
-use proto::sealing::{NodeSecret, SealingRow};
+use proto::members::NodeSecret;
+use proto::sealing::SealingRow;
 
 /// Clones are shared by the reactors of a process.
 #[derive(Clone, Default)]

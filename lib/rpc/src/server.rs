@@ -155,6 +155,9 @@ async fn connection(
     config: ServerConfig,
     handler: Handler,
 ) -> Result<(), WireError> {
+    let generation = || config.tls.as_ref().map_or(0, MutualTls::generation);
+    // It is read first, because the trusted authorities may change while the peer delays its handshake.
+    let first_generation = generation();
     let opening = handshake::welcome(stream, config.cluster, &config.secret, config.tls.as_ref(), platform.random());
     let mut opened = platform
         .clock()
@@ -167,13 +170,12 @@ async fn connection(
     }
     let names = std::mem::take(&mut opened.names);
     let mut revoked = std::pin::pin!(config.revocations.until_revoked(&names));
-    let shown = Shown::on(&opened.stream);
+    let shown = Shown::on(&opened.stream).map(Rc::new);
     let (queue, mut outgoing) = mpsc::channel::<Outgoing>(QUEUE_MAX);
     let peer = opened.peer;
     let socket = Socket::new(&platform, config.cluster, opened, TrafficClass::Metadata);
     let served = Rc::new(Served { socket, abandoned: RefCell::default() });
-    let generation = || config.tls.as_ref().map_or(0, MutualTls::generation);
-    let mut looked = (platform.clock().now(), generation());
+    let mut looked = (platform.clock().now(), first_generation);
     let sending = Rc::clone(&served);
     let sender = platform.tasks().spawn(async move {
         // The receiving side notices a broken connection too.
@@ -209,12 +211,20 @@ async fn connection(
         let handler = Rc::clone(&handler);
         let queue = queue.clone();
         let served = Rc::clone(&served);
+        let certificate = config.tls.clone().zip(shown.clone());
         platform.tasks().spawn(async move {
             let call = frame.header.call;
             let request = frame.header.request;
             let cluster = config.cluster;
             let incarnation = config.incarnation.own();
             let Some(reply) = answer(&platform_of_task, config, handler, frame, peer, &served).await else { return };
+            // An answer that was made after the caller's authority was dropped may hold the secrets that are to shut it out.
+            if let Some((tls, shown)) = certificate
+                && tls.generation() != looked.1
+                && !tls.trusts(&shown, platform_of_task.clock().unix_ms())
+            {
+                return;
+            }
             // The connection may be closed by now.
             let _ = queue.send(outgoing_answer(cluster, incarnation, call, request, reply)).await;
         });

@@ -83,6 +83,10 @@ async fn server(platform: &Platform, tls: MutualTls) -> String {
 async fn server_that_looks(platform: &Platform, tls: MutualTls, look_again: Duration) -> String {
     let handler: Handler =
         Rc::new(|call| Box::pin(async move { Reply { answer: Answer::Data(Done::default()), payload: call.payload } }));
+    server_with(platform, tls, look_again, handler).await
+}
+
+async fn server_with(platform: &Platform, tls: MutualTls, look_again: Duration, handler: Handler) -> String {
     let listener = platform.net().listen("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr();
     let config = ServerConfig {
@@ -276,5 +280,25 @@ fn connection_ends_when_its_certificate_is_worth_nothing_any_more() {
         let (certificate, key) = new.issue(&chunk_wish);
         chunk.replace(new.pem.as_bytes(), certificate.as_bytes(), key.as_bytes()).unwrap();
         assert!(ask(&peers, &address, append(), Bytes::new()).await.is_err(), "it was served over the open connection");
+    });
+}
+
+#[test]
+fn an_answer_is_dropped_if_the_callers_authority_was_dropped_while_it_was_made() {
+    platform::run(|platform| async move {
+        let old = Authority::new("old");
+        let new = Authority::new("new");
+        let chunk_wish = CertificateSpec { roles: Roles::CHUNK, ..CertificateSpec::default() };
+        let chunk = old.member(&chunk_wish);
+        let (certificate, key) = new.issue(&chunk_wish);
+        let own = chunk.clone();
+        let handler: Handler = Rc::new(move |_| {
+            own.replace(new.pem.as_bytes(), certificate.as_bytes(), key.as_bytes()).unwrap();
+            Box::pin(async { Reply::of(Answer::Data(Done::default())) })
+        });
+        let address = server_with(&platform, chunk, LOOK_AGAIN, handler).await;
+        let peers = caller(&platform, Some(old.member(&CertificateSpec::default())));
+        let asked = peers.call(&address, StoreId(0), RequestId(7), append(), Bytes::new(), Duration::from_secs(1));
+        assert!(asked.await.is_err());
     });
 }

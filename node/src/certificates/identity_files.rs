@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use platform::Platform;
 use platform::disk::Disk;
-use proto::sealing::NodeSecret;
+use proto::members::NodeSecret;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

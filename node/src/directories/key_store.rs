@@ -300,15 +300,25 @@ impl KeyStore {
                 Ok(wanted) => wanted,
                 Err(error) => return unwrapped.into_values().collect::<Result<(), _>>().and(Err(error)),
             };
+            let mut is_current = Vec::new();
             for file in files.iter().filter(|file| file.stored.name() == key.name()) {
-                result = result.and(self.rewrite(file, &wanted, &unwrapped).await);
+                match self.rewrite(file, &wanted, &unwrapped).await {
+                    Ok(is_so) => is_current.push(is_so),
+                    Err(error) => result = result.and(Err(error)),
+                }
+            }
+            if !is_current.is_empty() && !is_current.contains(&true) {
+                let text =
+                    "no directory takes a root key that is wrapped anew, so keep the old versions of the service's key";
+                result = result.and(Err(NodeError::new(text)));
             }
             unwrapped.retain(|wrapped, _| wrapped.name != key.name());
         }
         unwrapped.into_values().collect::<Result<(), _>>().and(result)
     }
 
-    async fn rewrite(&self, file: &KeyFile<'_>, wanted: &StoredKey, unwrapped: &Unwrapped) -> Result<(), NodeError> {
+    /// Returns `false` if the file still opens, but could not be replaced by a newer form.
+    async fn rewrite(&self, file: &KeyFile<'_>, wanted: &StoredKey, unwrapped: &Unwrapped) -> Result<bool, NodeError> {
         let write = || root_key::write(file.disk, &file.file_name, wanted);
         match (&file.stored, wanted) {
             (StoredKey::Plain { .. }, StoredKey::Plain { .. }) => {}
@@ -319,6 +329,7 @@ impl KeyStore {
                     && let Err(error) = write().await
                 {
                     tracing::warn!(%error, "this file still opens, and is wrapped anew at the next check");
+                    return Ok(false);
                 }
             }
             _ => {
@@ -327,7 +338,7 @@ impl KeyStore {
                 tracing::info!(file = %path.display(), is_wrapped = wanted.is_wrapped(), "a root key is stored anew");
             }
         }
-        Ok(())
+        Ok(true)
     }
 
     fn note(&self, result: Result<(), NodeError>) -> Result<(), NodeError> {

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use crypto::hash::{hex_decode, hex_encode};
 use platform::disk::Disk;
-use proto::sealing::NodeSecret;
+use proto::members::NodeSecret;
 use serde::{Deserialize, Serialize};
 
 use super::document;

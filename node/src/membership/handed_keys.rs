@@ -43,6 +43,10 @@ impl RootKeys {
                 None => Ok(()),
             };
         };
+        if !ask.renews && self.store.key_count() > self.store.keyring().all().len() {
+            let why = self.store.problem().unwrap_or_default();
+            return Err(NodeError::new(format!("the node that gave the token lacks a former root key: {why}")));
+        }
         let former = self.store.keyring().all().into_iter().filter(|key| key.name() != current.name());
         answer.former_root_keys = former.map(|key| key.text().expose().clone()).collect();
         answer.was_always_wrapped = self.store.was_always_wrapped(&current);

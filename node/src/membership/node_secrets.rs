@@ -1,7 +1,8 @@
 //! Takes node secrets into use on a running node.
 
 use client::meta::MetaClient;
-use proto::sealing::{NodeSecret, SealingRow};
+use proto::members::NodeSecret;
+use proto::sealing::SealingRow;
 use proto::{ask, level};
 
 use super::disks::Directories;

@@ -69,6 +69,17 @@ impl RootKeys {
     /// Replaces the key here and on the nodes at `others`. Returns when nothing is wrapped by the old key any more.
     /// Fails if a node does not respond or cannot store the key; the old key then stays in use.
     pub async fn rotate(&self, others: &BTreeSet<String>, is_dry_run: bool) -> Result<Rotated, NodeError> {
+        let rotated = self.replace(others, is_dry_run).await?;
+        if !is_dry_run && !self.wait_until_rewrapped().await? {
+            let text = "the new key is in use, but some keys are still wrapped by the old one, so keep that. The leader goes on: \
+                        see key-rewrap in `bixi task list` there";
+            return Err(NodeError::new(text));
+        }
+        Ok(rotated)
+    }
+
+    /// Like [`RootKeys::rotate`], but it returns as soon as the new key is in use.
+    pub(super) async fn replace(&self, others: &BTreeSet<String>, is_dry_run: bool) -> Result<Rotated, NodeError> {
         let lacking = || {
             let why = self.store.problem().unwrap_or_else(|| "ask another node".to_owned());
             NodeError::conflict(format!("this node does not have the root encryption key; {why}"))
@@ -105,7 +116,6 @@ impl RootKeys {
             self.meta.platform().cover("root key is named in the cluster");
             // The worker `root-key` tries again, and reports a directory that fails.
             _ = self.follow(&new).await;
-            self.wait_until_rewrapped().await?;
         }
         Ok(Rotated { name: hex_encode(&new.name()), previous: hex_encode(&previous.name()) })
     }
@@ -183,18 +193,17 @@ impl RootKeys {
         self.store.follow(&self.directories.data_dirs(), current).await
     }
 
-    pub(super) async fn wait_until_rewrapped(&self) -> Result<(), NodeError> {
+    /// Returns whether the leader has wrapped all keys by the new root key in time. If not, it goes on by itself.
+    pub(super) async fn wait_until_rewrapped(&self) -> Result<bool, NodeError> {
         let clock = self.meta.platform().clock();
         let deadline = clock.now() + REWRAP_PATIENCE;
         while self.cluster().await?.rewrap_round.is_some() {
             if clock.now() > deadline {
-                let text = "the new key is in use, but some keys are still wrapped by the old one, so keep that. The leader \
-                            goes on: see key-rewrap in `bixi task list` there";
-                return Err(NodeError::new(text));
+                return Ok(false);
             }
             clock.sleep(REWRAP_POLL).await;
         }
-        Ok(())
+        Ok(true)
     }
 
     pub(super) async fn cluster(&self) -> Result<ClusterRow, NodeError> {

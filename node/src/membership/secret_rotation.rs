@@ -20,8 +20,9 @@ use client::meta::MetaClient;
 use crypto::sealing_key::SealingKey;
 use platform::injected::InjectedBug;
 use proto::ask;
+use proto::members::NodeSecret;
 use proto::operations::Body;
-use proto::sealing::{ExposureView, FormerKey, NodeSecret, ReplaceSealingKey, RotationAttempt};
+use proto::sealing::{ExposureView, FormerKey, ReplaceSealingKey, RotationAttempt};
 use proto::service::Request;
 use types::ids::Partition;
 
@@ -46,6 +47,14 @@ pub struct SecretRotation {
     pub accounts: Accounts,
 }
 
+pub struct RotationResult {
+    pub nodes: Nodes,
+    /// What the thief still knows.
+    pub exposure: ExposureView,
+    /// No key of a volume and no named key is wrapped by the old root key any more.
+    pub is_rewrapped: bool,
+}
+
 impl SecretRotation {
     /// Returns the nodes that would take part. Fails if one of them could not, and changes nothing.
     pub async fn check(&self) -> Result<Nodes, NodeError> {
@@ -57,7 +66,7 @@ impl SecretRotation {
             node.require_all_ready(&nodes).await?;
         }
         if !self.has_used_operators_next_key().await? {
-            let checked = self.root_keys.rotate(&self.others(&nodes), true).await;
+            let checked = self.root_keys.replace(&self.others(&nodes), true).await;
             checked.map_err(|error| NodeError { text: format!("nothing was changed: {error}"), ..error })?;
         }
         Ok(nodes)
@@ -77,39 +86,39 @@ impl SecretRotation {
         Ok(nodes)
     }
 
-    /// Rotates the secrets of the confirmed nodes. Returns what the thief still knows.
-    pub async fn run(&self, confirmed: &BTreeSet<String>) -> Result<(Nodes, ExposureView), NodeError> {
+    /// Rotates the secrets of the confirmed nodes.
+    pub async fn run(&self, confirmed: &BTreeSet<String>) -> Result<RotationResult, NodeError> {
         let nodes = self.check_confirmed(confirmed).await?;
         let attempt = RotationAttempt { attempt: self.meta().platform().random().next_u64() };
-        let exposure = self.take_steps(&nodes, attempt).await.map_err(|error| {
+        let result = self.take_steps(&nodes, attempt).await.map_err(|error| {
             let text = format!(
                 "{error}. The rotation is not finished, and no node can join until it is: run the command again"
             );
             NodeError { text, ..error }
         })?;
-        tracing::info!(generation = exposure.generation, "the cluster's secrets are rotated");
-        Ok((nodes, exposure))
+        tracing::info!(generation = result.exposure.generation, "the cluster's secrets are rotated");
+        Ok(result)
     }
 
-    async fn take_steps(&self, nodes: &Nodes, attempt: RotationAttempt) -> Result<ExposureView, NodeError> {
+    async fn take_steps(&self, nodes: &Nodes, attempt: RotationAttempt) -> Result<RotationResult, NodeError> {
         let platform = self.meta().platform();
         self.command(Body::BeginRotation(attempt)).await?;
         if let Some(node) = &self.node {
             node.exchange_authority(nodes).await?;
         }
         platform.cover("rotation of secrets has exchanged the authority");
-        if self.has_used_operators_next_key().await? {
-            self.root_keys.wait_until_rewrapped().await?;
-        } else {
-            self.root_keys.rotate(&self.others(nodes), false).await?;
+        if !self.has_used_operators_next_key().await? {
+            self.root_keys.replace(&self.others(nodes), false).await?;
         }
         platform.cover("rotation of secrets has replaced the root key");
         self.replace_sealing_key(nodes, attempt).await?;
         platform.cover("sealing key is replaced");
         platform.clock().sleep(KEYS_CACHED).await;
         let exposure = self.wait_until_resealed().await?;
+        // A repetition would begin the leader's work anew, so a slow one is no reason to fail.
+        let is_rewrapped = self.root_keys.wait_until_rewrapped().await?;
         self.command(Body::EndRotation(attempt)).await?;
-        Ok(exposure)
+        Ok(RotationResult { nodes: nodes.clone(), exposure, is_rewrapped })
     }
 
     /// Whether an interrupted attempt has already taken the operator's `.next` file into use. Bixi cannot draw another one.

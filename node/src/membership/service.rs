@@ -31,6 +31,7 @@ use proto::service::{Answer, Failure, Request, class, code};
 use rpc::call::{Call, Handler, Reply};
 use rpc::peers::Peers;
 use serde::{Deserialize, Serialize};
+use types::checksum::crc64;
 use types::ids::{ClusterId, StoreId};
 
 use super::discovery;
@@ -287,7 +288,9 @@ impl NodeService {
         let (authority, trusted) = self.authority_here().await?;
         let trusts_others =
             trusted != authority.certificate && !self.platform.injected(InjectedBug::JoinDuringRotation);
-        if trusts_others || self.exchange.is_on(self.platform.clock().now()) {
+        // The files are written first. Until the port follows them, it still admits callers of the old authority.
+        let is_port_behind = crc64(trusted.as_bytes()) != self.tls.trust();
+        if trusts_others || is_port_behind || self.exchange.is_on(self.platform.clock().now()) {
             return Err(NodeError::conflict(
                 "the cluster's authority is being exchanged; join in a minute, with a new token. If that has been interrupted, \
                  run `bixi cluster rotate-certificates --authority` again",

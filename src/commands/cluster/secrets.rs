@@ -55,9 +55,15 @@ pub async fn rotate(platform: &Platform, args: RotateSecretsArgs) -> Result<(), 
     })?;
     let is_cluster = done.nodes.iter().any(|node| !node.address.is_empty());
     let authority = if is_cluster { "the certificate authority, " } else { "" };
+    let rewrapping = match done.is_rewrapping {
+        true => "The old key still wraps some keys. The leader goes on: see key-rewrap in `bixi task list` there.\n",
+        false => "",
+    };
     let text = format!(
         "Replaced {authority}the root encryption key, the node secret and the sealing key on {}.\n\
-         Temporary credentials and tokens to join have ended. Back the new root key up now (`bixi kms export-root-key`).\n\
+         Temporary credentials and tokens to join have ended.\n\
+         Back up the new root encryption key now (`bixi kms export-root-key`), and node-secrets.json from a data directory.\n\
+         {rewrapping}\
          Existing volumes and objects keep their data keys, so a thief can still read what was on the stolen disks.\n\n{}",
         describe_nodes(&done.nodes),
         describe(&done.exposed.clone().unwrap_or_default())

@@ -13,8 +13,11 @@ const PLACES: &[&str] = &[
     "lib/rpc/src/budget.rs",
     "lib/rpc/src/follower_terms.rs",
     "lib/rpc/src/incarnation.rs",
+    "lib/rpc/src/node_secrets.rs",
     "lib/rpc/src/peers.rs",
+    "lib/rpc/src/refusal_log.rs",
     "lib/rpc/src/replica_readers.rs",
+    "lib/rpc/src/revocations.rs",
     "metaserver/src/consensus/leader_load.rs",
     "metaserver/src/consensus/published.rs",
     "metaserver/src/server/keyring.rs",
@@ -40,6 +43,7 @@ const PLACES: &[&str] = &[
     "metaserver/src/store/rocks/blob_files.rs",
     "metaserver/src/store/rocks/cache.rs",
     "metaserver/src/store/rocks/tombstones.rs",
+    "src/key_command.rs",
     // Not part of a server.
     "tests/simulator/",
 ];

@@ -32,16 +32,17 @@ impl Handle<RotateSecrets> for AdminCall {
                 match dry_run {
                     true if confirmed.is_empty() => rotation.check().await.map(|nodes| (nodes, None)),
                     true => rotation.check_confirmed(&confirmed).await.map(|nodes| (nodes, None)),
-                    false => rotation.run(&confirmed).await.map(|(nodes, exposure)| (nodes, Some(describe(exposure)))),
+                    false => rotation.run(&confirmed).await.map(|done| (done.nodes.clone(), Some(done))),
                 }
             };
             // In a task of its own, so that it continues if the client disconnects.
             let result = parts.meta().platform().tasks().spawn(rotate).await;
             let result = result.map_err(|_| ApiError::unavailable("the server is stopping; run the command again"))?;
-            let (nodes, exposed) = result.map_err(|error| ApiError::conflict(error.text))?;
+            let (nodes, done) = result.map_err(|error| ApiError::conflict(error.text))?;
             let mut nodes = Vec::from_iter(nodes.into_iter().map(|(address, name)| RotatingNode { name, address }));
             nodes.sort_by(|one, other| one.name.cmp(&other.name));
-            Ok(RotatedSecrets { nodes, exposed })
+            let is_rewrapping = done.as_ref().is_some_and(|done| !done.is_rewrapped);
+            Ok(RotatedSecrets { nodes, exposed: done.map(|done| describe(done.exposure)), is_rewrapping })
         })
         .await
     }

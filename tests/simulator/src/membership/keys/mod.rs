@@ -331,7 +331,7 @@ impl Story {
                 node: Some(node.service.clone()),
                 accounts,
             };
-            let (_, exposure) = rotation.run(&names).await?;
+            let exposure = rotation.run(&names).await?.exposure;
             if exposure.old_seal_count == 0 { Ok(()) } else { Err("a stored secret is not sealed anew".into()) }
         };
         let later_steps = [&SECRET_STEPS[..], &ROOT_KEY_STEPS].concat();
