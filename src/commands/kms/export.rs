@@ -1,5 +1,5 @@
 //! `bixi kms export-root-key`. It reads a node's files and asks the key service itself, so no route of the admin API gives a root
-//! key away. It takes no lock and writes nothing, and the server may be running.
+//! key away. It takes no lock and changes no file, and the server may be running.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

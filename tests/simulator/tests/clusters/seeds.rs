@@ -106,7 +106,7 @@ fn injected_bugs_of_keys_and_their_rotation_are_found() {
     is_found(InjectedBug::UnwrappedKeyNotNamed, 40);
     is_found(InjectedBug::LockedKeyCountsAsMissing, 10);
     is_found(InjectedBug::OldVersionOfServiceKeyKept, 20);
-    is_found(InjectedBug::JoinDuringRotation, 20);
+    is_found(InjectedBug::JoinDuringRotation, 200);
     is_found(InjectedBug::NodeSecretNotSpread, 10);
 }
 

@@ -314,7 +314,7 @@ impl Story {
         stolen.is_off.set(true);
         self.site.kill(stolen);
         let platform = self.site.simulation.node(THIEF);
-        platform.tasks().spawn(thief.clone().keep_asking(self.site.clone(), platform.clone())).detach();
+        platform.tasks().spawn(thief.clone().keep_asking(self.nodes.clone(), platform.clone())).detach();
         let name = stolen.name.clone();
         let remove = async move |node: Rc<Node>| remove_node(&node, &name).await;
         self.until(async || self.on(self.any_member(), remove.clone()).await).await?;
@@ -352,8 +352,9 @@ impl Story {
             let own_thief = thief.clone();
             let address = format!("{}:7000", machine.name);
             let power = self.on(machine, async move |node| {
+                let authorities = thief::public_authorities(&node).await?;
                 for renews in [true, false] {
-                    if own_thief.ask(node.meta().platform(), &address, renews).await.is_some() {
+                    if own_thief.ask(node.meta().platform(), &address, &authorities, renews).await.is_some() {
                         return Ok(Some("it is let in"));
                     }
                 }
