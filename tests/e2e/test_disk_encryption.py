@@ -10,6 +10,7 @@ import pytest
 
 from harness import Access, program, wait_for
 from machines import Machine, Objects
+from procfs import descriptors
 from signs import Admin
 
 REQUIRE = "--require-encrypted-disks"
@@ -133,7 +134,7 @@ def test_a_backup_a_plain_node_and_a_stopped_node_each_count(tmp_path):
 @pytest.mark.long
 def test_the_findings_follow_a_root_key_from_plain_to_wrapped_and_through_a_rotation(tmp_path):
     command, broken = tmp_path / "wrap", tmp_path / "broken"
-    command.write_text(f'#!/bin/sh\n[ ! -e {broken} ] || exit 7\n[ "$1" = wrap ] && exec base64 || exec base64 -d\n')
+    command.write_text(f'#!/bin/sh\n[ ! -e {broken} ] || exit 7\n[ "$1" = wrap ] && exec tr 0-9a-f g-v || exec tr g-v 0-9a-f\n')
     command.chmod(0o755)
 
     def shows(*codes: str) -> None:
@@ -177,7 +178,9 @@ def test_a_running_server_converts_each_disk_in_its_place(tmp_path):
             number = str(a.disk(path)["disk"])
             a.run("disk", "drain", number, "--wait")
             a.run("disk", "remove", number)
-            wait_for("the server has let it go", lambda path=path: str(path) not in a.run("encryption"), pause=0.3)
+            wait_for("it is not listed", lambda path=path: str(path) not in a.run("encryption"), pause=0.3)
+            # Its replica of the metadata leaves the group first.
+            wait_for("it could be unmounted", lambda path=path: str(path) not in str(descriptors(a.process.pid)))
             shutil.rmtree(path)
             a.run("disk", "add", str(path), "--node", "a")
             a.wait_disks(None, "in")

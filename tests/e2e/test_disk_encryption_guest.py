@@ -230,7 +230,7 @@ def test_a_boot_unlocks_disks_by_the_tpm_and_by_tang_before_the_service_starts(t
         guest.write("/etc/systemd/system/bixi.service", (DEPLOY / "bixi.service").read_text())
         guest.write("/etc/systemd/system/bixi.service.d/tpm.conf", "[Service]\nSupplementaryGroups=tss")
         # It fails unless it can open the TPM.
-        guest.write("/usr/local/bin/wrap", '#!/bin/bash -e\n: <>/dev/tpmrm0\n[ "$1" = wrap ] && exec base64 || exec base64 -d')
+        guest.write("/usr/local/bin/wrap", '#!/bin/bash -e\n: <>/dev/tpmrm0\n[ "$1" = wrap ] && exec tr 0-9a-f g-v || exec tr g-v 0-9a-f')
         settings = re.sub(r"#(?=BIXI_REQUIRE|STATE_DIRECTORY|BIXI_KEY_COMMAND)", "", (DEPLOY / "bixi.default").read_text())
         guest.write("/etc/default/bixi", settings.replace("/var/lib/bixi/data", "/disk1 /disk2"))
         guest.run("chmod +x /usr/local/bin/wrap; systemctl enable bixi")
