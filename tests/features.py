@@ -502,6 +502,8 @@ class Rotation(Feature):
         session.s3.list_buckets()
         story.bixi("cluster", "rotate-secrets", "--yes")
         refused("ExpiredToken", session.s3.list_buckets)
+        exposed = json.loads(story.bixi("cluster", "exposed-secrets", "--accept", "--output", "json").stdout)
+        assert story.root.access.access_key in {secret["name"] for secret in exposed["secrets"]}
 
 
 class SignIn(Feature):
