@@ -43,6 +43,8 @@ pub(super) struct Pacing {
     /// Held while a job compresses or decompresses, so that the jobs of a reactor take one core at most.
     processor: Mutex<()>,
     older_stores: RefCell<BTreeMap<u64, Rc<Mutex<()>>>>,
+    /// By disk. Each piece that waits or is under way holds a reference.
+    pending_pieces: RefCell<BTreeMap<u64, Rc<()>>>,
 }
 
 impl Pacing {
@@ -55,7 +57,13 @@ impl Pacing {
             window,
             processor: Mutex::default(),
             older_stores: RefCell::default(),
+            pending_pieces: RefCell::default(),
         }
+    }
+
+    /// How many pieces of these jobs wait for a disk, or are under way there.
+    pub(super) fn pending_at(&self, disk: u64) -> usize {
+        self.pending_pieces.borrow().get(&disk).map_or(0, |shared| Rc::strong_count(shared) - 1)
     }
 }
 
@@ -146,7 +154,8 @@ impl Pieces {
         bytes: u64,
         calls: impl Iterator<Item = impl Future<Output = Result<T, CallError>>>,
     ) -> Answers<T> {
-        let Pacing { shards, window, .. } = &*self.pacing;
+        let Pacing { shards, window, pending_pieces, .. } = &*self.pacing;
+        let _pending = Rc::clone(pending_pieces.borrow_mut().entry(disk).or_default());
         // A disk's turn does not last, so the link comes first.
         self.wait_for_link().await;
         let pauses = self.wait_for_turn(disk, request, bytes).await? == Admission::OlderStore && shards.is_busy();

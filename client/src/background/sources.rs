@@ -147,7 +147,8 @@ impl<'a> Sources<'a> {
         all
     }
 
-    /// The sources, the best first. Equal ones take turns from piece to piece, so that each disk gives its share.
+    /// The sources, the best first. A piece waits for the busiest of its disks, so one with fewer pending pieces comes first. Equal ones
+    /// take turns from piece to piece, so that each disk gives its share.
     fn in_order(&self, wanted: &[u32], piece_index: u64) -> Vec<ShardRow> {
         let disks = self.pieces.pacing.shards.disks();
         let failed = self.failed.borrow();
@@ -157,7 +158,8 @@ impl<'a> Sources<'a> {
         order[..good].rotate_left(self.pieces.chunk.0.wrapping_add(piece_index) as usize % good.max(1));
         order.sort_by_cached_key(|ShardRow { disk, bad, index, .. }| {
             let needs_decoding = self.policy.needed() > 1 && !wanted.contains(index);
-            (failed.contains(disk), *bad, disks.is_suspect(*disk), disks.is_slow(*disk), needs_decoding)
+            let pending_count = self.pieces.pacing.pending_at(*disk);
+            (failed.contains(disk), *bad, disks.is_suspect(*disk), disks.is_slow(*disk), needs_decoding, pending_count)
         });
         order
     }
