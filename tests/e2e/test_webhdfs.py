@@ -370,6 +370,33 @@ def test_a_file_that_is_open_takes_attributes_through_another_node(tmp_path):
 
 
 @pytest.mark.long
+def test_an_open_file_is_not_renamed_and_passes_no_permissions_to_another_writer(site, hdfs):
+    def announced_count() -> int:
+        return len(site.s3.list_multipart_uploads(Bucket=hdfs.tree).get("Uploads", []))
+
+    second, other = (Hdfs(site.server, hdfs.tree, site.principal) for _ in range(2))
+    other.write("published")
+    with opened(hdfs, "file", permission=666):
+        assert other("SETTIMES", "file", accesstime=1) is True
+        assert other("RENAME", "file", destination=f"/{hdfs.tree}/published", renameoptions="overwrite") is not True
+        assert other("GETFILESTATUS", "published")["length"] > 0
+        with opened(second, "file", permission=600, overwrite=True) as answer:
+            wait_for("both writers are announced", lambda: announced_count() == 2)
+        assert (answer.result(), other("GETFILESTATUS", "file")["permission"]) == (True, "600")
+
+
+@pytest.mark.long
+def test_renaming_a_directory_takes_the_right_to_read_the_tags_of_its_files(site, hdfs):
+    site.s3.put_object(Bucket=hdfs.tree, Key="tagged/file", Body=b"text", Tagging="project=secret")
+    hdfs.write("plain/file")
+    rights = ["s3:ListBucket", "s3:GetObject", "s3:PutObject", "s3:DeleteObject", "s3:PutObjectTagging", "s3:PutObjectAcl"]
+    mover, reader = as_user(site, hdfs, statement(rights)), as_user(site, hdfs, statement([*rights, "s3:GetObjectTagging"]))
+    assert mover("RENAME", "plain", destination=f"/{hdfs.tree}/moved") is True
+    assert mover("RENAME", "tagged", destination=f"/{hdfs.tree}/mine") == DENIED
+    assert reader("RENAME", "tagged", destination=f"/{hdfs.tree}/mine") is True
+
+
+@pytest.mark.long
 def test_only_an_open_file_in_an_existing_directory_appears_for_its_permissions(site, hdfs):
     def is_announced() -> bool:
         return "Uploads" in site.s3.list_multipart_uploads(Bucket=hdfs.tree, Prefix="job/")

@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use client::error::ObjectError;
-use client::object::api::{BucketInfo, WriteConditions};
+use client::object::api::{BucketInfo, ObjectInfo, UploadInfo, WriteConditions};
 use client::object::metadata::ObjectMeta;
+use crypto::hash::{hex_encode, md5};
 use platform::clock::Instant;
 use proto::tree::change::SetAttributes;
 use proto::tree::paths::PathChange;
@@ -24,8 +25,8 @@ const WAIT_MAX: Duration = Duration::from_secs(2);
 const POLL_PAUSE: Duration = Duration::from_millis(50);
 /// The user metadata that marks an announcement. Its value is empty, or the permissions that the writer has chosen.
 const MARK: &str = "bixi-open-file";
-/// The MD5 of no bytes, as that of an upload without parts. No other file has it.
-const PLACEHOLDER_ETAG: &str = "d41d8cd98f00b204e9800998ecf8427e-0";
+/// A placeholder's ETag ends like that of an upload without parts, which no other file's does.
+const PLACEHOLDER_SUFFIX: &str = "-0";
 const UPLOADS_MAX: usize = 100;
 
 #[derive(Default)]
@@ -39,6 +40,13 @@ pub enum Announcement {
     Made {
         upload: String,
     },
+}
+
+pub struct Placeholder {
+    /// The conditions under which a file replaces it.
+    pub conditions: WriteConditions,
+    /// It was made for this writer's file, and so has the permissions that were chosen last for that.
+    pub is_own: bool,
 }
 
 impl Announcement {
@@ -63,14 +71,17 @@ impl Announcement {
         }
     }
 
-    /// The conditions under which the file replaces its placeholder, if it has one.
-    pub async fn placeholder(&self, call: &HdfsCall, tree: &BucketInfo) -> HdfsResult<Option<WriteConditions>> {
-        let Announcement::Made { .. } = self else { return Ok(None) };
+    /// The placeholder at the file's path, if there is one. It may be of another writer, which has perhaps died.
+    pub async fn placeholder(&self, call: &HdfsCall, tree: &BucketInfo) -> HdfsResult<Option<Placeholder>> {
+        let Announcement::Made { upload } = self else { return Ok(None) };
         let etag = match call.objects().head(tree, &call.s3.key()?).await {
             Err(ObjectError::NoSuchKey) => return Ok(None),
             found => found?.meta.etag,
         };
-        Ok((etag == PLACEHOLDER_ETAG).then(|| WriteConditions { etag: Some(etag), ..WriteConditions::default() }))
+        Ok(etag.ends_with(PLACEHOLDER_SUFFIX).then(|| Placeholder {
+            is_own: etag == placeholder_etag(upload),
+            conditions: WriteConditions { etag: Some(etag), ..WriteConditions::default() },
+        }))
     }
 
     pub async fn withdraw(self, call: &HdfsCall, tree: &BucketInfo) {
@@ -104,21 +115,39 @@ pub async fn look(call: &HdfsCall) -> HdfsResult<Looked> {
     }
 }
 
+/// Whether this file is the placeholder of one that is still announced.
+pub async fn is_open(call: &HdfsCall, tree: &BucketInfo, file: &ObjectInfo) -> HdfsResult<bool> {
+    if !file.meta.etag.ends_with(PLACEHOLDER_SUFFIX) {
+        return Ok(false);
+    }
+    Ok(!announcements(call, tree, &file.key).await?.is_empty())
+}
+
+fn placeholder_etag(upload: &str) -> String {
+    format!("{}{PLACEHOLDER_SUFFIX}", hex_encode(&md5(upload.as_bytes())))
+}
+
+/// The oldest comes first.
+async fn announcements(call: &HdfsCall, tree: &BucketInfo, key: &str) -> HdfsResult<Vec<UploadInfo>> {
+    let mut uploads = call.objects().list_uploads(tree, key, "", ("", ""), UPLOADS_MAX).await?.uploads;
+    uploads.retain(|upload| upload.key == key && upload.meta.user.contains_key(MARK));
+    Ok(uploads)
+}
+
 /// Returns whether the file was announced.
 async fn put_placeholder(call: &HdfsCall, tree: &BucketInfo) -> HdfsResult<bool> {
     let objects = call.objects();
     let key = call.s3.key()?;
-    let uploads = objects.list_uploads(tree, key.as_str(), "", ("", ""), UPLOADS_MAX).await?.uploads;
-    let is_announcement = |meta: &ObjectMeta| meta.user.contains_key(MARK);
-    let newest = uploads.into_iter().rfind(|upload| upload.key == key.as_str() && is_announcement(&upload.meta));
-    let Some(mut meta) = newest.map(|upload| upload.meta) else { return Ok(false) };
+    let Some(UploadInfo { upload_id, mut meta, .. }) = announcements(call, tree, key.as_str()).await?.pop() else {
+        return Ok(false);
+    };
     // The placeholder must not bring back a directory that was deleted while the file was open.
     let above = key.as_str().rsplit_once('/').map_or("", |(above, _)| above);
     if objects.stat_path(tree, above).await?.found.is_none() {
         return Ok(false);
     }
     let mode = meta.user.remove(MARK).and_then(|bits| bits.parse::<u32>().ok()).map(|bits| bits & 0o1777);
-    meta.etag = PLACEHOLDER_ETAG.to_owned();
+    meta.etag = placeholder_etag(&upload_id);
     let conditions = WriteConditions { absent: true, ..WriteConditions::default() };
     match objects.put(tree, &key, objects.writer(tree), meta, &conditions).await {
         Err(ObjectError::PreconditionFailed) => return Ok(true),

@@ -10,13 +10,12 @@ use types::names::ObjectKey;
 
 use super::call::{HdfsCall, Looked, to_edit};
 use super::errors::{Exception, HdfsResult};
-use super::json;
 use super::request::HdfsPath;
+use super::{json, open_file};
 use crate::authorization::required::RequiredPermissions;
 use crate::authorization::{controls, permissions};
 use crate::errors::Code;
 use crate::operations::object::rename::authorize_move;
-use crate::operations::object::resulting::{self, ResultingObject, WriteKind};
 use crate::protocol::operation::Operation;
 use crate::protocol::reply::Reply;
 
@@ -104,7 +103,12 @@ async fn authorize_directory(call: &HdfsCall, tree: &BucketInfo, to: &HdfsPath) 
     let tree = call.authorize(tree, taking).await?;
     let blocks_public_acls =
         controls::has_acls(&tree) && controls::public_block(&tree).is_some_and(|block| block.block_public_acls);
-    match call.s3.authorize(tree.clone(), permissions::to_put_anything(&to.prefix()).into()).await {
+    let for_any_file = async {
+        call.s3.authorize(tree.clone(), permissions::to_put_anything(&to.prefix()).into()).await?;
+        let reading_tags = permissions::on_subtree(&[Operation::GetObjectTagging], &call.path().prefix());
+        call.s3.authorize(tree.clone(), reading_tags.into()).await
+    };
+    match for_any_file.await {
         Ok(_) if !blocks_public_acls => {}
         Err(error) if error.code != Code::AccessDenied => return Err(error.into()),
         _ => authorize_each_file(call, &tree, to).await?,
@@ -112,7 +116,7 @@ async fn authorize_directory(call: &HdfsCall, tree: &BucketInfo, to: &HdfsPath) 
     Ok(tree)
 }
 
-/// For a sender who may not put everything there. Only such a sender's rename takes longer with more files.
+/// For a sender who may not put everything there, or not read all tags. Only such a sender's rename takes longer with more files.
 async fn authorize_each_file(call: &HdfsCall, tree: &BucketInfo, to: &HdfsPath) -> HdfsResult<()> {
     let mut query = ListQuery { prefix: call.path().prefix(), max_keys: PAGE_FILES, ..ListQuery::default() };
     loop {
@@ -123,8 +127,7 @@ async fn authorize_each_file(call: &HdfsCall, tree: &BucketInfo, to: &HdfsPath) 
             let Ok(key) = ObjectKey::new(&listed.key) else { return Ok(()) };
             let Some(file) = call.objects().head_to_edit(tree, &key).await? else { return Ok(()) };
             let key = &format!("{}{}", to.prefix(), file.key.strip_prefix(prefix).unwrap_or(&file.key));
-            let result = ResultingObject { key, meta: &file.meta, made_by: WriteKind::Edit };
-            resulting::authorize(&call.s3, tree, result).await.map(drop)
+            authorize_move(&call.s3, tree, &file, key).await.map(drop)
         };
         stream::iter(&page.objects).map(judge).buffer_unordered(FILES_AT_ONCE).try_collect::<()>().await?;
         if !page.truncated {
@@ -140,5 +143,8 @@ async fn authorize_file(call: &HdfsCall, tree: &BucketInfo, to: &HdfsPath) -> Hd
     let file = call.objects().head_to_edit(&readable, &call.s3.key()?).await?.ok_or(Code::OperationAborted)?;
     call.authorize(tree, call.on_key(Operation::DeleteObject)).await?;
     let tree = authorize_move(&call.s3, &readable, &file, &to.key).await?;
+    if open_file::is_open(call, &tree, &file).await? {
+        return Err(Exception::Io.because("It is still being written. Close it before you rename it."));
+    }
     Ok(MovedPath { tree, file: Some(file) })
 }

@@ -167,13 +167,15 @@ impl<'a> Transfer<'a> {
         Ok(())
     }
 
-    /// The conditions of the commit. A placeholder has the permissions that were chosen last, and the file inherits them.
+    /// The conditions of the commit. The file inherits the permissions of its own placeholder.
     async fn conditions_at_close(&mut self, asked: &WriteConditions) -> HdfsResult<WriteConditions> {
-        let Some(of_placeholder) = self.announcement.placeholder(self.call, self.tree).await? else {
+        let Some(placeholder) = self.announcement.placeholder(self.call, self.tree).await? else {
             return Ok(asked.clone());
         };
-        self.permissions = None;
-        Ok(if asked.absent { of_placeholder } else { asked.clone() })
+        if placeholder.is_own {
+            self.permissions = None;
+        }
+        Ok(if asked.absent { placeholder.conditions } else { asked.clone() })
     }
 
     async fn store(&mut self, mut meta: ObjectMeta, conditions: &WriteConditions) -> HdfsResult<()> {
