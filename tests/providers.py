@@ -63,7 +63,7 @@ def ldif(dn: str, **attributes) -> str:
 class Slapd(Daemon):
     """OpenLDAP. Like Active Directory, it takes a name with an empty password as an anonymous bind, which succeeds."""
 
-    def __init__(self, folder: pathlib.Path, has_tls: bool = True, certified: str = "127.0.0.1"):
+    def __init__(self, folder: pathlib.Path, has_tls: bool = True, certified: str = "127.0.0.1", shows_ids: bool = True):
         self.port, self.tls_port = free_port(), free_port()
         self.url, self.tls_url = f"ldap://127.0.0.1:{self.port}", f"ldaps://127.0.0.1:{self.tls_port}"
         urls = f"{self.url} {self.tls_url}" if has_tls else self.url
@@ -86,7 +86,7 @@ suffix "{SUFFIX}"
 rootdn "cn=admin,{SUFFIX}"
 rootpw admin
 directory {folder}/entries
-access to attrs=userPassword by * auth
+access to attrs=userPassword{"" if shows_ids else ",entryUUID"} by * auth
 access to * by dn.exact="{SEARCHER}" read by * auth
 """)
         first = ldif(SUFFIX, objectClass="domain", dc="example")

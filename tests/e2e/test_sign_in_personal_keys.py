@@ -305,6 +305,20 @@ def test_a_key_follows_a_renamed_entry_and_only_stops_while_the_user_filter_miss
 
 
 @pytest.mark.long
+def test_a_wrong_user_filter_deletes_no_key_where_the_directory_shows_no_ids(own_server, tmp_path):
+    with Slapd(tmp_path / "slapd", shows_ids=False) as slapd:
+        own_server.start_with(slapd.certificate, ldap=slapd.settings())
+        own_server.map("ldap", staff := slapd.new_group())
+        key = new_key(own_server, own_server.session(own_server.by_ldap(user := slapd.new_user(staff))))
+        own_server.start_with(slapd.certificate, ldap=slapd.settings(user_filter="(mail={user})"))
+        wait_for("the key stops", lambda: not works(key), pause=0.3)
+        assert stored(own_server) == {key.access.access_key: False}
+        slapd.write(slapd.entry(user), changetype="delete")
+        own_server.start_with(slapd.certificate, ldap=slapd.settings())
+        wait_for("the key is deleted", lambda: not stored(own_server), pause=0.3)
+
+
+@pytest.mark.long
 def test_a_key_works_and_ends_at_all_nodes_without_the_one_that_has_made_it(slapd, tmp_path):
     nodes = [SignInServer(tmp_path, name) for name in "abc"]
     for node in nodes:

@@ -25,6 +25,8 @@ const NEXT_SERVER_AFTER: Duration = Duration::from_secs(1);
 const IN_CHAIN: &str = "1.2.840.113556.1.4.1941";
 /// A flag in Active Directory's `userAccountControl`.
 const ACCOUNT_DISABLED: u32 = 2;
+/// The results with which a server says that it cannot answer now: two limits, `busy`, `unavailable` and `other`.
+const PASSING_REFUSALS: [u32; 5] = [3, 11, 51, 52, 80];
 
 /// A connection that may search. Its errors begin with the key of the configuration that they are about.
 struct DirectorySearch<'a> {
@@ -208,12 +210,23 @@ impl<'a> DirectorySearch<'a> {
                 return Ok(Membership::Disabled);
             }
         }
-        let Some(FoundUser { dn, person }) = found else { return Ok(Membership::Gone) };
+        let Some(FoundUser { dn, person }) = found else {
+            let is_there = self.has_entry_named(&known.lasting_id).await.map_err(about("user_base"))?;
+            return Ok(if is_there { Membership::Disabled } else { Membership::Gone });
+        };
         Ok(if self.is_disabled(&dn).await.map_err(about("user_base"))? {
             Membership::Disabled
         } else {
             Membership::Present(Box::new(person))
         })
+    }
+
+    /// Whether a lasting id is the name of an entry that exists. It is a name if the directory shows no ids.
+    async fn has_entry_named(&mut self, lasting_id: &str) -> Result<bool, LdapError> {
+        if crypto::hash::hex_decode(lasting_id).is_some() {
+            return Ok(false);
+        }
+        Ok(self.connection.find_entry(&for_server(lasting_id)).await?.is_some())
     }
 
     async fn name_with_id(&mut self, lasting_id: &str) -> Result<Option<String>, String> {
@@ -282,7 +295,7 @@ impl<'a> DirectorySearch<'a> {
         *last = number.to_le_bytes();
         match self.connection.find_entry(&format!("<SID={}>", crypto::hash::hex_encode(&id))).await {
             // Only Active Directory takes an id for a name.
-            Err(LdapError::Refused { .. }) => Ok(None),
+            Err(LdapError::Refused { code, .. }) if !PASSING_REFUSALS.contains(&code) => Ok(None),
             found => found,
         }
     }

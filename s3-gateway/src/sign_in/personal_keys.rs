@@ -238,7 +238,8 @@ async fn add(
         if account.holder(access_key).is_some_and(|holder| holder.kind != Kind::Person || holder.name != id.0) {
             return Err(records::key_taken());
         }
-        // A session of OpenID Connect knows only the groups of its own roles, and its sign-in has stored them all.
+        // A session of OpenID Connect knows only the groups of its own roles. Its sign-in has stored them all if the person had a
+        // record by then, and else the next one does.
         if record.entry.is_some() {
             records::replace(account, &mappings, id, record.clone());
         }
