@@ -43,7 +43,7 @@ spec:
                 matchLabels: {app.kubernetes.io/name: bixi}
       containers:
         - name: bixi
-          image: bixi:0.47.0
+          image: bixi:0.48.0
           args:
             - server
             - /data

@@ -602,6 +602,23 @@ def test_an_object_that_was_here_before_does_not_stand_for_the_old_stores(move, 
     assert here.read("both") == b"another object"
 
 
+@pytest.mark.parametrize("earlier", ["a migration that has ended", "a null delete marker"])
+def test_a_delete_from_before_the_migration_does_not_give_up_the_old_stores_object(move, old, earlier):
+    bucket = Bucket(boto3_client(old))
+    here = move.here(bucket)
+    here.create_bucket()
+    if earlier == "a null delete marker":
+        here.put_bucket_versioning(VersioningConfiguration={"Status": "Suspended"})
+        here.delete_object(Key="again")
+    else:
+        old_stores.follow(move.new, old, bucket)
+        here.delete_object(Key="again")
+        move.new.command("bucket", "unfollow", bucket.name, check=True)
+    before = fill(bucket, ["again", "other"])
+    _, said = move.run(bucket, code=7)
+    assert "deleted here" in said and history(bucket) == {"again": before["again"]}
+
+
 def test_a_second_store_does_not_replace_what_was_moved_from_the_first(move, old, tmp_path):
     first = Bucket(boto3_client(old))
     first.put("both", b"of the first store")

@@ -3,7 +3,7 @@
 use async_recursion::async_recursion as boxed;
 use proto::keys::partition_of;
 use proto::meta::DeleteObject;
-use proto::migration::is_imported;
+use proto::migration::{AskTombstones, is_imported};
 use proto::operations::Body as CommandBody;
 use proto::outcome::ObjectDeleted;
 use proto::query::AskVersions;
@@ -59,6 +59,15 @@ pub struct VersionsPage {
 }
 
 impl Objects {
+    /// Whether the bucket remembers deletes from a migration, or the cluster's feature level cannot tell.
+    #[boxed(?Send)]
+    pub async fn may_have_tombstones(&self, bucket: &BucketInfo) -> Result<bool, ObjectError> {
+        if !self.has_level(level::FRESH_FOLLOWING).await? {
+            return Ok(true);
+        }
+        Ok(self.0.meta.query(ask::HasTombstones(AskTombstones { bucket: bucket.id.0 })).await?)
+    }
+
     /// Deletes a key or a version; a missing one is fine unless a condition asks for it.
     ///
     /// # Errors

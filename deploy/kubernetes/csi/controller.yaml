@@ -26,7 +26,7 @@ spec:
             matchLabels: {app.kubernetes.io/name: bixi-csi-controller}
       containers:
         - name: bixi
-          image: bixi:0.47.0
+          image: bixi:0.48.0
           args:
             - csi
             - controller

@@ -24,7 +24,7 @@ spec:
       securityContext: {runAsUser: 0}
       containers:
         - name: bixi
-          image: bixi:0.47.0
+          image: bixi:0.48.0
           args: [csi, node, --driver-name=csi.bixi, --from-interfaces]
           env:
             - name: BIXI_CSI_NODE

@@ -16,6 +16,7 @@ use crate::export::{AskExports, ExportTotals, ListedExport, NodePort, ReportConn
 use crate::ledger::{AskLedger, LedgerPage};
 use crate::members::{self, AskSafety, PlanView};
 use crate::meta::ChunkEntry;
+use crate::migration::AskTombstones;
 use crate::nfs::{AskNfsClients, NfsClientRow, NfsOwner};
 use crate::operations::Ask;
 use crate::operator_setting::{AskOperatorSettings, OperatorSetting};
@@ -196,6 +197,7 @@ single_answers! {
     LossUsers(AskLossUsers) -> loss_users: Option<Box<damage::LossUsers>>;
     DamagedNames(AskDamagedNames) -> check: Option<CheckReport>;
     Trash -> trash: Vec<TrashEntry>;
+    HasTombstones(AskTombstones) -> has_tombstones: bool;
     TrashedSettings(AskTrashedSettings) -> settings: Vec<SettingEntry>;
     BucketSnapshots(AskBucketSnapshots) -> bucket_snapshots: Option<Box<SnapshotList>>;
     Diff(Box<AskDiff>) -> diff: Option<Box<DiffPage>>;
@@ -317,6 +319,8 @@ pub struct View {
     reclaim: Option<Box<ReclaimView>>,
     #[prost(bool, tag = "131")]
     may_compact: bool,
+    #[prost(bool, tag = "181")]
+    has_tombstones: bool,
     #[prost(message, optional, boxed, tag = "150")]
     loss_users: Option<Box<damage::LossUsers>>,
     /// See [`AskObject::wants_only_ends`].

@@ -53,10 +53,11 @@
 //! | 45 | exports for iSCSI; volumes have target ports and persistent reservations |
 //! | 46 | sessions can sum a person's roles; people have keys of their own; the operator creates buckets in other accounts |
 //! | 47 | a flat bucket can be marked as holding tables; one command writes several of its keys |
+//! | 48 | a bucket that begins to follow a store records whether it remembers deletes of an earlier migration |
 
 pub const FIRST: u64 = 1;
 /// The level of this version.
-pub const CURRENT: u64 = 47;
+pub const CURRENT: u64 = 48;
 /// From this level on chunks are transcoded, redundancy can be changed and buckets go to the trash.
 pub const TRANSCODE: u64 = 2;
 /// From this level on there are volumes.
@@ -259,5 +260,7 @@ pub const BUCKETS_FOR_ACCOUNTS: u64 = 46;
 pub const MOVES_IN_PLACE: u64 = 46;
 /// From this level on a flat bucket can hold tables. Programs of this level keep S3 away from such a bucket.
 pub const TABLES: u64 = 47;
+/// From this level on a bucket that begins to follow a store records whether it has tombstones already.
+pub const FRESH_FOLLOWING: u64 = 48;
 /// The feature level that is assumed for a mount which does not report one. Only one release had such mounts.
 pub const OF_FIRST_MOUNTS: u64 = 12;

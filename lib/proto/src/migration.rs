@@ -49,6 +49,16 @@ pub struct SourceRow {
     /// restored from the trash under another name.
     #[prost(string, tag = "7")]
     pub bucket: String,
+    /// The bucket had no tombstones at `since_ms`. Tombstones have no time, so only then is each known to concern this source.
+    #[prost(bool, tag = "8")]
+    pub began_without_tombstones: bool,
+}
+
+/// Asks whether a bucket remembers deletes that clients made while it followed a store.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct AskTombstones {
+    #[prost(uint64, tag = "1")]
+    pub bucket: u64,
 }
 
 /// The stores in which a move has begun to delete the originals of a bucket's objects.

@@ -23,8 +23,8 @@ use crate::tree::paths::{AskPath, ChangePath, PathChange};
 use crate::tree::query::{AskCheck, AskTree};
 use crate::{account, background, backup, bucket_snapshot, class, encryption, event, lifecycle, members, meta};
 use crate::{
-    damage, export, ledger, nfs, nfs_opens, object_edits, operator_setting, remote, root_key, sealing, several_keys,
-    sign_in, site, snapshot_request, space, tenant, trash, version, volume,
+    damage, export, ledger, migration, nfs, nfs_opens, object_edits, operator_setting, remote, root_key, sealing,
+    several_keys, sign_in, site, snapshot_request, space, tenant, trash, version, volume,
 };
 
 operations! {
@@ -331,6 +331,7 @@ operations! {
         LossUsers(damage::AskLossUsers) = 151 => FIRST, GATEWAY;
         DamagedNames(damage::AskDamagedNames) = 152 => FIRST, GATEWAY;
         Trash(AskAll) = 20 => FIRST, MEMBERS;
+        HasTombstones(migration::AskTombstones) = 181 => level::FRESH_FOLLOWING, MEMBERS;
         TrashedSettings(trash::AskTrashedSettings) = 58 => level::RESTORED_SETTINGS, MEMBERS;
         TrashedVolumes(AskAll) = 21 => FIRST, MEMBERS;
         KmsKeys(AskAll) = 60 => level::S3_SETTINGS, GATEWAY;

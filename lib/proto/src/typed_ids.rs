@@ -43,6 +43,7 @@ typed_ids! {
     meta::CompleteUpload { bucket: BucketId }
     meta::AbortUpload { bucket: BucketId }
     meta::ExpireUpload { bucket: BucketId }
+    migration::AskTombstones { bucket: BucketId }
     query::AskObject { bucket: BucketId }
     query::AskObjects { bucket: BucketId }
     several_keys::AskKeys { bucket: BucketId }

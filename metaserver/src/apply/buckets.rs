@@ -17,7 +17,7 @@ use super::bucket_rows::has_usage_row;
 use super::context::{Applied, Env, Stop, refuse};
 use super::tree_rows::TreeRows;
 use super::txn::Txn;
-use super::{indexes, settings, trees};
+use super::{imports, indexes, settings, trees};
 use crate::store::StoreFault;
 
 /// The bucket of a number, which must be in the command's partition.
@@ -204,8 +204,7 @@ pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteBucket) -> Appli
         return Ok(());
     }
     let uploads = keys::uploads(env.partition, row.id());
-    let tombstones = keys::content(keys::table::TOMBSTONE, row.id(), "");
-    if !txn.scan_prefix(&uploads, 1)?.is_empty() || !txn.scan_prefix(&tombstones, 1)?.is_empty() {
+    if !txn.scan_prefix(&uploads, 1)?.is_empty() || imports::has_tombstones(txn, row.id())? {
         if env.level < level::UPLOADS_GO_ALONG {
             return refuse(Refusal::BucketNotEmpty, "bucket holds objects or unfinished uploads");
         }

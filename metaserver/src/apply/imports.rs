@@ -101,6 +101,10 @@ pub(crate) fn is_deleted(txn: &Txn<'_>, bucket: BucketId, key: &str) -> Result<b
     Ok(lowest.is_some_and(|(place, _)| place <= keys::tombstone(bucket, key, WHOLE_KEY)))
 }
 
+pub(crate) fn has_tombstones(txn: &Txn<'_>, bucket: BucketId) -> Result<bool, StoreFault> {
+    Ok(!txn.scan_prefix(&keys::content(keys::table::TOMBSTONE, bucket, ""), 1)?.is_empty())
+}
+
 /// Numbers an object that was written without versioning above all imports. It stays the null version, in its row.
 fn raise_unversioned(rows: &mut BucketRows<'_, '_>, key: &str) -> Applied {
     let bucket = rows.bucket.id();

@@ -12,7 +12,7 @@ use s3_client::xml::read::Element;
 use types::names::ObjectKey;
 
 use super::pull::{self, ENCRYPTION, RETAIN_UNTIL};
-use super::source::Source;
+use super::source::{Source, followed};
 use super::walk::SourceVersion;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Gateway;
@@ -145,18 +145,22 @@ impl Proof<'_> {
             true => Counterpart::NeedsNoCopy,
             false => Counterpart::Other("it was never copied, because its key was written or deleted here first"),
         };
+        let of_tombstone = || match followed(self.bucket).is_some_and(|row| row.began_without_tombstones) {
+            true => unless_unseen(self.since_ms),
+            false => Counterpart::Other("it is not here, because it was deleted here, perhaps in an earlier migration"),
+        };
         Ok(match found {
             Ok(own) if !is_imported(own.number) => unless_unseen(own.modified_ms),
             Ok(own) if !is_marker && pull::is_copy(self.source, &own, object) => Counterpart::Copy(Box::new(own)),
             Err(ObjectError::DeleteMarker { modified_ms, .. }) if *is_marker && modified_ms == object.modified_ms => {
                 Counterpart::NeedsNoCopy
             }
-            Err(ObjectError::DeleteMarker { modified_ms, .. }) if imported.is_null => {
-                unless_unseen(modified_ms.max(self.since_ms))
-            }
+            // A tombstone looks like a delete marker without a time.
+            Err(ObjectError::DeleteMarker { modified_ms: 0, .. }) if imported.is_null => of_tombstone(),
+            Err(ObjectError::DeleteMarker { modified_ms, .. }) if imported.is_null => unless_unseen(modified_ms),
             Ok(_) | Err(ObjectError::DeleteMarker { .. }) => Counterpart::Other("another version is here in its place"),
             // The pull has stored it, or was refused for a client's deletion, whose time is not recorded.
-            Err(ObjectError::NoSuchKey | ObjectError::NoSuchVersion) => unless_unseen(self.since_ms),
+            Err(ObjectError::NoSuchKey | ObjectError::NoSuchVersion) => of_tombstone(),
             Err(error) => return Err(error.into()),
         })
     }

@@ -41,9 +41,19 @@ impl Handle<MigrateBucket> for AdminCall {
         }
         let sealer = objects.accounts().sealer().await.map_err(object_error)?;
         let sealed_secret = sealer.seal(SEALED_FOR, secret_key.as_bytes()).into();
-        let since_ms =
-            followed(&bucket).filter(|earlier| earlier.url == url).map_or(self.now_ms(), |earlier| earlier.since_ms);
-        let row = SourceRow { url, region, access_key, sealed_secret, ca_pem, since_ms, bucket: bucket.name.clone() };
+        let begun = match followed(&bucket) {
+            Some(earlier) if earlier.url == url => earlier,
+            // A bucket that follows another store can get a tombstone at any moment.
+            other => SourceRow {
+                since_ms: self.now_ms(),
+                began_without_tombstones: follow
+                    && other.is_none()
+                    && !objects.may_have_tombstones(&bucket).await.map_err(object_error)?,
+                ..SourceRow::default()
+            },
+        };
+        let since_ms = begun.since_ms;
+        let row = SourceRow { url, region, access_key, sealed_secret, ca_pem, bucket: bucket.name.clone(), ..begun };
         let source = Source::new(gateway, &bucket.name, &row, secret_key.into())?.patient();
         let is_new = self.migrations.is_new(&bucket, run);
         if follow || is_new {

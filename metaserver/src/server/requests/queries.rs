@@ -50,7 +50,7 @@ use crate::apply::sessions::{self, SessionState};
 use crate::apply::trees::exists as is_tree;
 use crate::apply::txn::{Row, Txn};
 use crate::apply::usage::quota_of;
-use crate::apply::{accounts, ledger, nfs_clients, settings, snapshots, volumes};
+use crate::apply::{accounts, imports, ledger, nfs_clients, settings, snapshots, volumes};
 use crate::server::context::{REVOCATION_ROUNDS_MAX, files_keep_changing};
 use crate::server::error::MetaServerError;
 use crate::server::keyring::Keyring;
@@ -262,6 +262,7 @@ impl Queries {
             Ask::MayCompact(ask) => ask::MayCompact::view(scheduler.admit_volume_compaction(ask)?),
             Ask::Plan(_) => ask::Plan::view(Some(Box::pin(scheduler.plan()).await?)),
             Ask::Trash(_) => ask::Trash::view(Box::pin(list_trash(context)).await?),
+            Ask::HasTombstones(ask) => ask::HasTombstones::view(imports::has_tombstones(txn, ask.bucket())?),
             Ask::TrashedSettings(ask) => {
                 let row: Option<TrashRow> = txn.get(&keys::trash(keys::partition_of(ask.bucket), ask.bucket()))?;
                 let settings = row.map(|row| settings::all(txn, &row.bucket)).transpose()?;
