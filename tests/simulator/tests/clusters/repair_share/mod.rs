@@ -193,6 +193,8 @@ fn rebuild_on_32_disks_uses_most_of_the_share_and_flushes_each_piece_once() {
             during.p99,
             before.p99
         );
+        let of_each = during.busy.iter().zip(&before.busy).map(|(now, before)| (now - before) * 100.0);
+        println!("share of each disk: {:.0?}", Vec::from_iter(of_each));
         until(&site, || missing_bytes(&site) == 0).await;
 
         assert!((22.0..=30.0).contains(&share));
