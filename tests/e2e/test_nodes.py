@@ -390,6 +390,33 @@ def test_all_nodes_get_new_addresses_at_once(tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize(("others_count", "names_itself"), [(0, False), (0, True), (1, False)])
+def test_a_node_with_most_replicas_gets_a_new_address_and_others_join_it_there(tmp_path, others_count, names_itself):
+    """A packaged server begins on the loopback, and often has three disks before it gets an address that others reach."""
+    nodes = [Node(tmp_path, name) for name in "ab"[: 1 + others_count]]
+    first, late = nodes[0], Node(tmp_path, "late")
+    try:
+        joined(nodes)
+        # The replicas that a node is founded with would find each other without any address.
+        for added in (tmp_path / "second", tmp_path / "third"):
+            told(first, "disk", "add", added, "--node", first.name)
+        wait_for("there are three replicas", lambda: voters(first) == 3)
+        first.client().create_bucket(Bucket="bucket")
+        for node in reversed(nodes):
+            assert node.stop() == 0
+        address = f"127.0.0.1:{free_port()}"
+        first.extra = ["--internal-addr", address, *(["--contact", address] if names_itself else [])]
+        first.start()
+        first.client(attempts=8).put_object(Bucket="bucket", Key="k", Body=b"moved")
+        late.join(first)
+        late.start()
+        assert late.client(attempts=8).get_object(Bucket="bucket", Key="k")["Body"].read() == b"moved"
+    finally:
+        for node in (*nodes, late):
+            node.kill()
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("moved", ["founder", "joined"])
 def test_a_node_that_was_killed_in_a_young_cluster_votes_again_at_a_new_address(tmp_path, moved):
     """Its state has never been flushed, so its start applies all changes of the membership again."""

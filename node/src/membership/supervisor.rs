@@ -37,7 +37,7 @@ pub struct Group {
     pub founders: BTreeMap<u64, String>,
     /// Replicas that it can reach at the start.
     pub contacts: BTreeMap<u64, String>,
-    /// Addresses of other nodes (HOST:PORT), in case `contacts` are unreachable.
+    /// Addresses of nodes (HOST:PORT), in case `contacts` are unreachable.
     pub machines: Vec<String>,
     /// The founder in whose place it joins, 0 = none.
     pub replaces: u64,

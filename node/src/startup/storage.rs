@@ -23,7 +23,7 @@ use types::redundancy::Redundancy;
 use super::local_node::{InternalPort, LocalNode, NodeConfig};
 use crate::directories::bootstrap;
 use crate::directories::known_nodes::KnownNodes;
-use crate::directories::naming::NodeFile;
+use crate::directories::naming::{Naming, NodeFile};
 use crate::gateways::{self, reactors};
 use crate::membership::discovery::{GroupDiscovery, ask_group};
 use crate::membership::disks::{Directories, DirectoryContext, chunk_handler};
@@ -96,7 +96,7 @@ impl Storage {
         let contacts = node.file.as_ref().map(NodeFile::contacts).unwrap_or_default();
         // `node.json` and `--contact` may have newer addresses of the other nodes than the local metadata.
         let machines = contacts.values().map(|address| split_address(address).0).filter(|at| *at != naming.stores);
-        let machines: BTreeSet<String> = machines.map(str::to_owned).chain(config.contacts.iter().cloned()).collect();
+        let machines: BTreeSet<String> = machines.map(str::to_owned).chain(named_others(config, naming)).collect();
         // All recover concurrently; slow ones go on in the background.
         let opened = join_all(data_dirs.iter().map(|data_dir| stores.start(data_dir)));
         let (started, opened) = join(start_replicas(platform, config, node, &contacts, &machines), opened).await;
@@ -112,7 +112,7 @@ impl Storage {
         let mut addresses: Vec<String> =
             servers.iter().map(|one| one.server().replica().address().to_owned()).collect();
         addresses.extend(contacts.values().filter(|address| !addresses.contains(address)).cloned().collect::<Vec<_>>());
-        addresses.extend(config.contacts.iter().cloned());
+        addresses.extend(named_others(config, naming));
         let was_recovered = peers.incarnation().own() > 0;
         let may_expect_leader = naming.is_cluster_node() && (knows_others || was_recovered || !servers.is_empty());
         if addresses.is_empty() {
@@ -293,7 +293,7 @@ impl Storage {
             service.fetch_missing_node_secret().await;
         }
         let voters = match file {
-            Some(file) => self.start_membership(file, &config.contacts).await?,
+            Some(file) => self.start_membership(file, &named_others(config, &node.naming)).await?,
             None => self.replicas.servers().len(),
         };
         if wait_until_open(meta.platform(), &self.service).await
@@ -443,6 +443,11 @@ impl StartedReplicas {
     }
 }
 
+/// The addresses of `--contact`. An operator may give all nodes the same list, but a node's own address leads only to its stores.
+fn named_others(config: &NodeConfig, naming: &Naming) -> Vec<String> {
+    config.contacts.iter().filter(|address| **address != naming.stores).cloned().collect()
+}
+
 /// Starts the replica of every directory that has one. `known` are the group's members as last seen, `machines` the
 /// nodes to ask if all of those have moved.
 async fn start_replicas(
@@ -460,6 +465,8 @@ async fn start_replicas(
     // Founders whose directories are not here any more: those that join take their places.
     let is_gone = |id: &u64| !contacts.contains_key(id) && !naming.is_cluster_node();
     let mut gone: Vec<u64> = founders.keys().copied().filter(is_gone).collect();
+    // If this node's address has changed, its replicas look for each other at the old one, and no other node may be left to ask.
+    let own = (contacts.len() > 1 && naming.is_cluster_node()).then_some(&naming.stores);
     contacts.extend(known.iter().map(|(id, address)| (*id, address.clone())));
     let starting = data_dirs.iter().zip(names).filter_map(|(data_dir, name)| {
         let raft_id = data_dir.identity.as_ref().map(|own| own.raft_id).filter(|id| *id != 0)?;
@@ -467,7 +474,7 @@ async fn start_replicas(
         let group = Group {
             founders: if founder { founders.clone() } else { BTreeMap::new() },
             contacts: contacts.clone(),
-            machines: machines.iter().cloned().collect(),
+            machines: own.into_iter().chain(machines).cloned().collect(),
             replaces: if founder { 0 } else { gone.pop().unwrap_or(0) },
         };
         let spec = ReplicaSpec {
