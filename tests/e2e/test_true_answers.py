@@ -171,6 +171,20 @@ def test_the_printed_lines_let_a_guest_write_through_a_restart(tmp_path):
 
 
 @pytest.mark.long
+def test_a_volume_from_before_set_redundancy_is_named_as_the_cause_of_one_copy(tmp_path):
+    with cluster_of(tmp_path, "abc", redundancy=None) as (a, _, _):
+        (image := tmp_path / "image").write_bytes(noise("image", MIB))
+        a.run("volume", "import", image, "early")
+        a.run("cluster", "set-redundancy", "copies:3")
+        wait_for("the status names volumes", lambda: a.command("status", text=True).stdout.count("`bixi volume list`") == 2, pause=0.3)
+        a.run("volume", "snapshot", "early@last")
+        a.run("volume", "export", "early@last", "--out", copy := tmp_path / "copy")
+        a.run("volume", "import", copy, "late")
+        a.run("volume", "delete", "early", "--keep-days", "0", "--yes")
+        a.wait_whole(losses=2)
+
+
+@pytest.mark.long
 def test_what_is_stored_after_set_redundancy_has_the_new_one(tmp_path):
     with cluster_of(tmp_path, "abc", redundancy=None) as (a, b, c):
         a.run("cluster", "set-redundancy", "copies:3")

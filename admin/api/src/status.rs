@@ -116,8 +116,11 @@ impl Status {
             }
             (_, 0, ..) => "empty: no chunk is written yet (small objects are stored in the metadata)".to_owned(),
             _ if survives_losses == Some(0) => {
-                "whole, but losing one disk loses data: some of it has only one copy; add disks for redundancy"
-                    .to_owned()
+                let step = match self.redundancy == "copies:1" {
+                    true => "add disks for redundancy",
+                    false => "see `bixi plan` and `bixi volume list`",
+                };
+                format!("whole, but losing one disk loses data: some of it has only one copy; {step}")
             }
             _ if self.survives.as_ref().is_some_and(|survives| survives.disks == 0) => {
                 "whole, but losing one disk loses data: directories of one file system are one disk".to_owned()

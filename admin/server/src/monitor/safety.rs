@@ -195,7 +195,13 @@ fn at_rest(survey: &Survey, safety: &Safety) -> Verdict {
         return Verdict::new(Level::Care, sentence!("safe.one_disk")).with(shared).with([sentence!("safe.add_disks")]);
     }
     if survives_disks == 0 {
-        let step = if survey.policy().parity() == 0 { "safe.add_copies" } else { "safe.three_disks" };
+        let step = match survey.policy().parity() {
+            0 => "safe.add_copies",
+            _ if survey.status.chunk_count() > 0 && survey.status.survives == 0 && working_count >= 3 => {
+                "safe.older_copies"
+            }
+            _ => "safe.three_disks",
+        };
         return Verdict::new(Level::Care, sentence!("safe.no_spare")).with([sentence!(step)]);
     }
     let (level, sentence) = match (survey.is_used(), survives_machines) {
