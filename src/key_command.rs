@@ -143,8 +143,11 @@ fn describe_failure(ended: &CommandOutput, key: &[u8]) -> String {
         let mut runs = word.split(|letter: char| !letter.is_ascii_alphanumeric() && !matches!(letter, '+' | '/'));
         runs.any(|run| run.len() >= SECRET_CHARS_MIN)
     };
-    let words =
-        line.split(|letter: char| letter.is_whitespace() || letter.is_control()).filter(|word| !word.is_empty());
+    // Bytes that are no text decode to arbitrary characters.
+    let is_text = str::from_utf8(ended.errors.expose()).is_ok();
+    let is_gap =
+        |letter: char| letter.is_whitespace() || cli::output::is_unsafe(letter) || !is_text && !letter.is_ascii();
+    let words = line.split(is_gap).filter(|word| !word.is_empty());
     let said = Vec::from_iter(words.map(|word| if may_be_key(word) { "(left out)" } else { word })).join(" ");
     let joined = Vec::from_iter(said.bytes().filter(u8::is_ascii_alphanumeric));
     let is_of_key = |part: &[u8]| key.windows(part.len()).any(|digits| digits.eq_ignore_ascii_case(part));

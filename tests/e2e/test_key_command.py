@@ -153,6 +153,7 @@ FAULTS = {
     "prints nothing": ("exit 0", "key"),
     "floods": ("exec yes", "more than"),
     "floods its errors": ("head -c 20000000 /dev/urandom >&2; exit 3", "failed"),
+    "turns its text around": (r"printf 'the card\342\200\256 is locked\n' >&2; exit 3", "the card is locked"),
     "returns another key": ("openssl rand -hex 32", "another key"),
     "returns its input": ("exec cat", "key"),
 }
