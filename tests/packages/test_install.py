@@ -110,6 +110,7 @@ def test_a_newcomer_installs_uses_upgrades_and_purges_the_package(deb, tmp_path)
         run("echo kept >/mnt/files/note; systemctl enable --now bixi-volume@vm1; systemctl reload bixi; bixi doctor")
         assert "use sudo" in run("runuser -u nobody bixi status 2>&1 || true")
         assert "sudo bixi doctor" in (seen := run("runuser -u nobody bixi doctor || true")) and "1 thing needs" in seen
+        assert "Permission denied" in run("mkdir /srv/of-root; ! bixi disk add /srv/of-root 2>&1")
         run("for d in /srv/b /srv/c; do install -d -o bixi -m 700 $d; bixi disk add $d; done")
         run("bixi cluster set-redundancy copies:3")
         run("timeout 120 sh -c 'until bixi status --all | grep \"meta.voters *3\"; do sleep 1; done'")

@@ -164,15 +164,18 @@ fn failed(disk: &Disk, error: &DiskError) -> NodeError {
 /// Opens and locks a directory, repairs its small files and reads its identity. Fails if another process has locked it, if it is
 /// unreadable, or if its identity is damaged.
 pub async fn open(platform: &Platform, path: &std::path::Path) -> Result<DataDir, OpenError> {
-    let disk = platform.open_disk(path).map_err(|error| {
-        let text = format!("{}: {error}; choose another directory or fix its permissions", path.display());
+    let unusable = |error: DiskError| {
+        let cause = std::error::Error::source(&error).map(|cause| format!(": {cause}")).unwrap_or_default();
+        let text = format!("{}: {error}{cause}; choose another directory or fix its permissions", path.display());
         OpenError::Disk(NodeError::new(text))
-    })?;
+    };
+    let disk = platform.open_disk(path).map_err(unusable)?;
     lock(platform, &disk).await.map_err(|error| match error {
         DiskError::Locked { .. } => OpenError::Refused(NodeError::conflict(format!(
             "{} is in use by another bixi process; stop that one first, or give each server its own directories",
             path.display()
         ))),
+        DiskError::Io { ref source, .. } if source.kind() == std::io::ErrorKind::PermissionDenied => unusable(error),
         error => OpenError::Disk(failed(&disk, &error)),
     })?;
     let unreadable = |error: DiskError| OpenError::Disk(failed(&disk, &error));
