@@ -630,8 +630,11 @@ def test_a_second_store_does_not_replace_what_was_moved_from_the_first(move, old
             second.put(key, b"of the second store")
         assert f"moved from {old.endpoint}" in move.run(second, code=7)[1]
         assert (move.here(first).read("both"), second.names()) == (b"of the first store", ["both"])
-        move.old = old
+        other, move.old = move.old, old
         assert "still follows" in move.run(first, code=4)[1]
+        move.old = other
+        move.here(first).delete_object(Key="both")
+        assert "deleted here" in move.run(second, code=7)[1] and second.names() == ["both"]
 
 
 def test_a_terminal_asks_first_and_shows_both_fills_and_the_time_left(move, gate, old):

@@ -409,8 +409,9 @@ def test_a_node_with_most_replicas_gets_a_new_address_and_others_join_it_there(t
         first.start()
         first.client(attempts=8).put_object(Bucket="bucket", Key="k", Body=b"moved")
         late.join(first)
-        late.start()
-        assert late.client(attempts=8).get_object(Bucket="bucket", Key="k")["Body"].read() == b"moved"
+        for node in (*nodes[1:], late):
+            node.start()
+            assert node.client(attempts=8).get_object(Bucket="bucket", Key="k")["Body"].read() == b"moved"
     finally:
         for node in (*nodes, late):
             node.kill()

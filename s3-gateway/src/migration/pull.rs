@@ -124,7 +124,7 @@ impl Pull<'_> {
             Ok(_) if let Some(url) = moved_from(self.bucket).urls.iter().find(|url| **url != self.source.url) => {
                 let why = format!(
                     "Its key has another object here, which may have been moved from {url} and have no other copy. \
-                     Copy one of the two to another key."
+                     Give it another key in the old store."
                 );
                 return Err(S3Error::new(Code::OperationAborted, why));
             }

@@ -43,11 +43,13 @@ impl Handle<MigrateBucket> for AdminCall {
         let sealed_secret = sealer.seal(SEALED_FOR, secret_key.as_bytes()).into();
         let begun = match followed(&bucket) {
             Some(earlier) if earlier.url == url => earlier,
-            // A bucket that follows another store can get a tombstone at any moment.
+            // A bucket that follows another store can get a tombstone at any moment. In one that was moved from another
+            // store, a client may delete that store's object and never see this one's.
             other => SourceRow {
                 since_ms: self.now_ms(),
                 began_without_tombstones: follow
                     && other.is_none()
+                    && moved_from(&bucket).urls.iter().all(|earlier| *earlier == url)
                     && !objects.may_have_tombstones(&bucket).await.map_err(object_error)?,
                 ..SourceRow::default()
             },
