@@ -171,8 +171,9 @@ def test_the_printed_lines_let_a_guest_write_through_a_restart(tmp_path):
 
 
 @pytest.mark.long
+@needs_loop_devices
 def test_a_volume_from_before_set_redundancy_is_named_as_the_cause_of_one_copy(tmp_path):
-    with cluster_of(tmp_path, "abc", redundancy=None) as (a, _, _):
+    with FileSystem(tmp_path / "b"), FileSystem(tmp_path / "c"), cluster_of(tmp_path, "abc", redundancy=None) as (a, _, _):
         (image := tmp_path / "image").write_bytes(noise("image", MIB))
         a.run("volume", "import", image, "early")
         a.run("cluster", "set-redundancy", "copies:3")

@@ -237,13 +237,20 @@ def test_zeros_in_the_first_block_of_a_new_slot_never_bring_older_bytes_back(tmp
     slot = 4 << 20
     with running(tmp_path) as server:
         run(server, "volume", "create", "disk", "--size", "16m")
+
+        def slot_of(number: int) -> int:
+            return place_of(server.dirs[0], block_of(number))[1] // slot
+
         count = 0
-        while not count or place_of(server.dirs[0], block_of(count - 1))[1] < slot:
-            write_blocks(server, range(count, count := count + 100))
-        write_blocks(server, range(88), 1)
+        # This connection keeps the volume attached, so that all writes go to one shard.
+        with server.volume():
+            # That shard need not begin in the file's first slot, whose first block is the store's mark and no record.
+            while not count or slot_of(count - 1) in (0, slot_of(0)):
+                write_blocks(server, range(count, count := count + 100))
+            write_blocks(server, range(88), 1)
         server.kill()
         data, last = place_of(server.dirs[0], block_of(87, 1))
-        assert place_of(server.dirs[0], block_of(count - 1))[1] // slot == last // slot > 0, "the last writes are in a later slot"
+        assert slot_of(count - 1) == last // slot not in (0, slot_of(0)), "the last writes are in a later slot"
         overwrite(data, last - last % slot, lambda block: bytes(BLOCK))
         server.start()
         expected = {number: block_of(number, int(number < 88)) for number in range(count)}
