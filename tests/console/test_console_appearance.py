@@ -18,7 +18,7 @@ PROSE = """body => {
     copy.querySelectorAll('*').forEach(node => node.append(' '));
     return copy.textContent;
 }"""
-NOT_TRANSLATED = {"Bixi", "KiB", "MiB", "GiB", "TiB", "Linux", "QEMU", "NFS"}
+NOT_TRANSLATED = {"Bixi", "KiB", "MiB", "GiB", "TiB", "Linux", "QEMU", "NFS", "DynamoDB", "API"}
 
 
 @pytest.fixture(scope="module", autouse=True)

@@ -73,8 +73,15 @@ def test_a_lifecycle_rule_spares_a_delete_marker_that_is_not_yet_sent(home, stor
     wait_for_lifecycle(bucket)
     assert bucket.versions() == [("sent/key", marker)]
     far.server.start()
+    harness.wait_for("the marker has arrived", lambda: histories(store) == {"sent/key": [b"x", MARKER]}, pause=0.3)
+    settle(home)
+    # If the outage has outlasted an attempt, that marker stays for 20 minutes, in case a request still arrives. This one has no such doubt.
+    bucket.put("sent/later")
+    bucket.delete_object(Key="sent/later")
+    harness.wait_for("it has expired", lambda: not bucket.versions(Prefix="sent/later"), pause=0.3)
+    assert histories(store) == {"sent/key": [b"x", MARKER], "sent/later": [b"x", MARKER]}
+    bucket.delete_bucket_replication()
     harness.wait_for("all has expired", lambda: not bucket.versions(), pause=0.3)
-    assert histories(store) == {"sent/key": [b"x", MARKER]}
 
 
 def test_a_lifecycle_rule_spares_a_failed_version_until_it_is_sent(home, store, far):

@@ -74,7 +74,8 @@ def test_a_closed_hour_becomes_an_object_and_names_stay_text(tmp_path, monkeypat
             server.run("volume", "create", f"{account}/007", "--size", "6M")
 
         def first_hour() -> list:
-            lines = report(server, "--by", "hour,resource")
+            # The root has a line too, for the requests by IAM with which `key create` looks for users of the same name.
+            lines = [row for row in report(server, "--by", "hour,resource") if row["kind"] == "volume"]
             return [(row["account"], row["byte_hours"]) for row in lines if row["time_ms"] == lines[0]["time_ms"]]
 
         for minutes, expected in ((30, 3 * MIB), (75, 6 * MIB)):
