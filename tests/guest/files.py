@@ -13,7 +13,8 @@ class Network:
     """In place of the disks of a `Machine`: a network in which 10.0.2.2 is the host's loopback."""
 
     def machine(self) -> list:
-        return ["-netdev", "user,id=net,ipv6=off", "-device", "virtio-net-pci,netdev=net,romfile="]
+        # At the start the program lies in memory twice, and the unpacked files may fill only half of what is left.
+        return ["-m", "1G", "-netdev", "user,id=net,ipv6=off", "-device", "virtio-net-pci,netdev=net,romfile="]
 
     def disk(self, name: str) -> list:
         return []
