@@ -86,6 +86,8 @@ def test_a_mount_that_is_killed_while_it_drops_the_pages_of_a_waiting_read_ends(
         with chunkservers_stopped(cluster):
             reader = subprocess.Popen([*entering, sys.executable, "-c", READER, place / "file"], stderr=subprocess.PIPE)
             stack.callback(reader.kill)
+            # Before that, the reader may wait in the kernel for its own program's pages.
+            wait_for("the reader has begun", lambda: str(place / "file") in pathlib.Path(f"/proc/{reader.pid}/maps").read_text())
             wait_for("the read waits", lambda: "folio" in pathlib.Path(f"/proc/{reader.pid}/wchan").read_text() or threads_in_kernel(reader.pid))
             os.truncate(other, len(BODY) - 1)
             wait_for("a thread of the mount waits for that read", lambda: threads_in_kernel(mount.pid))
