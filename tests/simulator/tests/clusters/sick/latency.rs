@@ -94,8 +94,7 @@ fn measure(setup: Setup, role: Role, fault: Fault) -> [Latencies; 2] {
             Role::Leader => (leader, follower, 15 * SECOND),
             Role::Follower => (follower, leader, NOTICE),
         };
-        let first = Load::start(&rig, healthy, ALL_REQUESTS).await;
-        let second = Load::start(&rig, other, ALL_REQUESTS).await;
+        let [first, second] = Load::start_two_in_turns(&rig, [healthy, other], ALL_REQUESTS).await;
         rig.sleep(2 * SECOND).await;
         futures_util::future::join(inject(&rig, fault, sick, other), rig.sleep(grace)).await;
         first.forget_latencies();
