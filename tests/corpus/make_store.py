@@ -4,6 +4,7 @@ Run once for a level, never again for the same one: the file is kept so that lat
 it (tests/e2e/test_corpus.py).
 """
 
+import contextlib
 import json
 import pathlib
 import random
@@ -11,6 +12,7 @@ import signal
 import subprocess
 import sys
 import tempfile
+import types
 
 sys.path.insert(0, str(pathlib.Path(__file__).parent.parent))
 
@@ -21,6 +23,7 @@ import identities  # noqa: E402
 import iscsi  # noqa: E402
 import nfs  # noqa: E402
 import nfs4  # noqa: E402
+import old_stores  # noqa: E402
 import remotes  # noqa: E402
 import sites  # noqa: E402
 import webhdfs  # noqa: E402
@@ -985,6 +988,43 @@ def check_tables(running):
     refused("InvalidBucketState", running.client().list_objects_v2, Bucket="corpus-tables")
 
 
+# Since this level a bucket that follows another store knows whether its deletes are from that migration.
+FOLLOWING = 48
+OLD_STORE_ADDRESS = ("127.0.0.48", 9048)
+OLD_STORE_KEY = {"BIXI_ROOT_ACCESS_KEY": "old-store", "BIXI_ROOT_SECRET_KEY": "the secret of the old store"}
+
+
+@contextlib.contextmanager
+def old_store():
+    """Makes the store anew, at the address and with the key that the bucket `following` has stored."""
+    with tempfile.TemporaryDirectory() as name:
+        old = harness.Server(pathlib.Path(name), dirs=1, environment=OLD_STORE_KEY)
+        old.start()
+        try:
+            with relayed(harness.Access(old.endpoint, *OLD_STORE_KEY.values()), OLD_STORE_ADDRESS) as relay:
+                client = harness.boto3_client(relay.access)
+                client.create_bucket(Bucket="following")
+                for key in ("not-copied", "deleted"):
+                    client.put_object(Bucket="following", Key=key, Body=pattern(key, 700))
+                yield relay.access
+        finally:
+            old.kill()
+
+
+def fill_following(running):
+    running.client().create_bucket(Bucket="following")
+    with old_store() as old:
+        old_stores.follow(running, old, types.SimpleNamespace(name="following"))
+        running.client().delete_object(Bucket="following", Key="deleted")
+
+
+def check_following(running):
+    client = running.client()
+    with old_store():
+        assert client.get_object(Bucket="following", Key="not-copied")["Body"].read() == pattern("not-copied", 700)
+        refused("NoSuchKey", client.get_object, Bucket="following", Key="deleted")
+
+
 def check_all(server, level: int) -> None:
     """Reads back what a store of this level was made with."""
     if level >= NFS4:
@@ -1046,6 +1086,8 @@ def check_all(server, level: int) -> None:
         check_personal_key(server)
     if level >= TABLES:
         check_tables(server)
+    if level >= FOLLOWING:
+        check_following(server)
 
 
 if __name__ == "__main__":
@@ -1113,6 +1155,8 @@ if __name__ == "__main__":
             fill_personal_key(running)
         if running.status()["upgrade"]["level"] >= TABLES:
             fill_tables(running)
+        if running.status()["upgrade"]["level"] >= FOLLOWING:
+            fill_following(running)
         if running.status()["upgrade"]["level"] >= STRIPED_CHANGES:
             fill_striped_changes(running)
         # Killed, not stopped: the store must be opened by recovery.
