@@ -7,7 +7,8 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use metaserver::consensus::salvage::LogPosition;
 use proto::plans::LogEndRequest;
-use proto::service::{Answer, Request};
+use proto::query::health::StoppedReplica;
+use proto::service::{Answer, Request, code};
 use rpc::call::CallError;
 use rpc::peers::Peers;
 use types::ids::StoreId;
@@ -34,12 +35,14 @@ pub(super) struct OtherNodes {
     pub absent: Vec<String>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub(super) enum NodeState {
     Silent,
     WithoutReplica,
     /// The node has a replica, whose log ends at this position.
     Replica(LogPosition),
+    /// The node has a replica that does not run, so nobody knows where its log ends.
+    Stopped(StoppedReplica),
     /// The node's replica is the leader, or follows a leader.
     Led,
     /// The node belongs to this higher incarnation of the cluster.
@@ -84,9 +87,31 @@ impl OtherNodes {
     }
 }
 
-/// Finds out the state of a node. Its replica may name a leader that is gone. A growing log proves that a leader
-/// exists, even if this node cannot reach it.
+/// Finds out the state of a node. A replica that does not run answers like none at all, and the empty successor of one that
+/// is set aside answers in its place. So the node is also asked for such replicas.
 async fn state_of(peers: &Peers, address: &str) -> NodeState {
+    let state = state_of_running_replica(peers, address).await;
+    if !matches!(state, NodeState::WithoutReplica | NodeState::Replica(_)) {
+        return state;
+    }
+    let Some(stopped) = stopped_replicas(peers, address).await else { return NodeState::Silent };
+    let is_hidden = |replica: &StoppedReplica| state == NodeState::WithoutReplica || replica.awaits_refill;
+    stopped.into_iter().find(is_hidden).map_or(state, NodeState::Stopped)
+}
+
+/// Returns `None` if the node does not answer. An older node refuses the question.
+async fn stopped_replicas(peers: &Peers, address: &str) -> Option<Vec<StoppedReplica>> {
+    let ask = Request::StoppedReplicas(Default::default());
+    let called = peers.call(address, StoreId(0), peers.new_request(), ask, Bytes::new(), ASK_TIMEOUT).await;
+    match called.map(|reply| reply.answer) {
+        Ok(Answer::StoppedReplicas(stopped)) => Some(stopped.replicas),
+        Err(CallError::Refused(failure)) if failure.code == code::BAD_REQUEST => Some(Vec::new()),
+        _ => None,
+    }
+}
+
+/// The replica may name a leader that is gone. A growing log proves that a leader exists, even if this node cannot reach it.
+async fn state_of_running_replica(peers: &Peers, address: &str) -> NodeState {
     let clock = peers.platform().clock();
     let began = clock.now();
     let mut first_end = None;

@@ -21,6 +21,7 @@ use platform::Platform;
 use proto::disk::identity::Identity;
 use proto::incarnation::{self as numbers, RECOVERIES_MAX};
 use proto::level;
+use proto::query::health::StoppedReplica;
 use proto::rows::{DeviceClass, DiskRow};
 use rpc::incarnation::Incarnation;
 use rpc::peers::Peers;
@@ -445,14 +446,25 @@ fn refuse_if_further(
     states: &BTreeMap<String, NodeState>,
     source: &Source,
 ) -> Result<(), NodeError> {
+    let path = source.path.display();
+    let present = || states.iter().filter(|(name, _)| !others.absent.contains(name));
     let is_further = |state: &NodeState| matches!(state, NodeState::Replica(end) if source.is_behind(*end));
-    match states.iter().find(|(name, state)| is_further(state) && !others.absent.contains(name)) {
-        Some((name, _)) => Err(NodeError::conflict(format!(
-            "node {name} has a replica that reaches further than {}; stop that node and recover there",
-            source.path.display()
-        ))),
-        None => Ok(()),
+    if let Some((name, _)) = present().find(|(_, state)| is_further(state)) {
+        return Err(NodeError::conflict(format!(
+            "node {name} has a replica that reaches further than {path}; stop that node and recover there"
+        )));
     }
+    for (name, state) in present() {
+        if let NodeState::Stopped(StoppedReplica { dir, why, .. }) = state
+            && !source.selection.reaches_the_stop()
+        {
+            return Err(NodeError::conflict(format!(
+                "the replica in {dir} on node {name} does not run ({why}), and may reach further than {path}. Repair it, or stop \
+                 that node and compare with --dry-run there. To give up what only that replica has, add --absent {name}"
+            )));
+        }
+    }
+    Ok(())
 }
 
 fn not_heard(names: &[String], what: &str) -> NodeError {

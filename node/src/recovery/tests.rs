@@ -177,6 +177,32 @@ fn node_serves_although_its_replica_does_not_start_and_keeps_trying() {
 }
 
 #[test]
+fn recovery_gives_up_the_entries_of_a_replica_that_does_not_run_only_on_demand() {
+    for is_given_up in [false, true] {
+        story(3, 1, async move |site| {
+            let [lost, further, behind] = site.by_role();
+            behind.crash();
+            lost.create("acknowledged").await.expect("two of three vote");
+            lost.crash();
+            further.refuses_to_open.set(true);
+            further.restart_without_a_leader().await;
+            let refusal = behind.recover_without(&[&lost], false).await.expect_err("a log may reach further").text;
+            assert!(
+                refusal.contains("/d0") && refusal.contains("refused") && refusal.contains("--absent"),
+                "{refusal}"
+            );
+            if is_given_up {
+                return behind.recover_without(&[&lost, &further], false).await.expect("recovered");
+            }
+            further.refuses_to_open.set(false);
+            site.sleep(90).await;
+            let refusal = behind.recover_without(&[&lost], false).await.expect_err("a log reaches further").text;
+            assert!(refusal.contains("stop that node and recover there"), "{refusal}");
+        });
+    }
+}
+
+#[test]
 fn replica_is_refilled_after_each_kind_of_damage_to_its_log_or_vote_state() {
     story(3, 1, async |site| {
         let [leader, machine, _] = site.by_role();

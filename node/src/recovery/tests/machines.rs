@@ -187,11 +187,33 @@ impl Machine {
         self.start().await
     }
 
+    /// Starts the process again as far as it gets without a leader: it answers other nodes, and registers no disk.
+    pub(super) async fn restart_without_a_leader(self: &Rc<Machine>) {
+        self.crash();
+        let platform = self.simulation.node(&self.name);
+        let config = self.config();
+        let starting = platform.clone().tasks().spawn(async move {
+            let (node, port) = LocalNode::open(&platform, &config).await?;
+            Storage::start(&platform, &config, &node, port, &[]).await
+        });
+        self.storage.replace(Some(Rc::new(starting.await.expect("the process lives").expect("it starts"))));
+    }
+
     /// `bixi meta recover`.
     pub(super) async fn recover(self: &Rc<Machine>, up_to_damage: bool) -> Result<(), NodeError> {
+        self.recover_without(&[], up_to_damage).await
+    }
+
+    /// `bixi meta recover --absent`.
+    pub(super) async fn recover_without(
+        self: &Rc<Machine>,
+        absent: &[&Machine],
+        up_to_damage: bool,
+    ) -> Result<(), NodeError> {
+        let absent = absent.iter().map(|machine| machine.name.clone()).collect();
         let dirs = self.dirs.clone();
         let engine = self.clone();
-        let options = RecoverOptions { dirs, from: None, absent: Vec::new(), up_to_damage, stop_before: None, engine };
+        let options = RecoverOptions { dirs, from: None, absent, up_to_damage, stop_before: None, engine };
         Recovery::prepare(&self.simulation.node(&self.name), options).await?.run(&|_| {}).await
     }
 
