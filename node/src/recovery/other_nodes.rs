@@ -87,16 +87,15 @@ impl OtherNodes {
     }
 }
 
-/// Finds out the state of a node. A replica that does not run answers like none at all, and the empty successor of one that
-/// is set aside answers in its place. So the node is also asked for such replicas.
+/// Finds out the state of a node. It refuses alike if it has no replica and if its replica does not run, so it is asked which
+/// is the case. A replica that is set aside for a refill does not count, because that is also the state of an emptied directory.
 async fn state_of(peers: &Peers, address: &str) -> NodeState {
     let state = state_of_running_replica(peers, address).await;
-    if !matches!(state, NodeState::WithoutReplica | NodeState::Replica(_)) {
+    if state != NodeState::WithoutReplica {
         return state;
     }
     let Some(stopped) = stopped_replicas(peers, address).await else { return NodeState::Silent };
-    let is_hidden = |replica: &StoppedReplica| state == NodeState::WithoutReplica || replica.awaits_refill;
-    stopped.into_iter().find(is_hidden).map_or(state, NodeState::Stopped)
+    stopped.into_iter().find(|replica| !replica.awaits_refill).map_or(state, NodeState::Stopped)
 }
 
 /// Returns `None` if the node does not answer. An older node refuses the question.
