@@ -361,7 +361,8 @@ def test_a_disk_of_a_few_milliseconds_is_slow_among_much_quicker_ones(tmp_path):
         gateway, victim = cluster.gateway, max(cluster.nodes, key=lambda node: node.name)
         gateway.run("disk", "set", *(str(row["disk"]) for row in gateway.disks()), "--device-class", "ssd")
         cluster.load.add_volume_writes(gateway, 1, 4 * KIB, pause_s=0.02)
-        cluster.load.add_uploads(gateway.name, 1, MIB)
+        # Without a pause they would fill the processors of a small machine, and the wait for those excuses so short a time.
+        cluster.load.add_uploads(gateway.name, 1, MIB, pause_s=0.2)
         # A flush of ext4 is about five operations of the device.
         cluster.hardware.emulated.delay(0, 2)
         cluster.load.run(until=lambda: gateway.api.finding("disk_slow", disk=victim.disk(victim.dirs[-1])["disk"]))
