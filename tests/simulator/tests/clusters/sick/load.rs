@@ -47,7 +47,7 @@ pub(super) type Latencies = BTreeMap<Request, Vec<Duration>>;
 
 /// Only the client that has taken it sends requests.
 #[derive(Clone, Default)]
-struct Turn {
+struct SendLock {
     is_taken: Rc<Cell<bool>>,
 }
 
@@ -59,20 +59,20 @@ pub(super) struct Load {
 impl Load {
     /// Sends the requests in turn, about three times a second. The load ends with its machine.
     pub(super) async fn start(rig: &Rig, machine: usize, requests: &'static [Request]) -> Load {
-        Load::start_on_turn(rig, machine, requests, Turn::default()).await
+        Load::start_with_lock(rig, machine, requests, SendLock::default()).await
     }
 
     /// Like [`Load::start`], but the two clients never send at the same time. Their rounds would otherwise drift through each other
     /// in some runs and not in others, and a request that waits for the other client's flush would decide the 99th percentile.
     pub(super) async fn start_two_in_turns(rig: &Rig, machines: [usize; 2], requests: &'static [Request]) -> [Load; 2] {
-        let turn = Turn::default();
-        let first = Load::start_on_turn(rig, machines[0], requests, turn.clone()).await;
-        [first, Load::start_on_turn(rig, machines[1], requests, turn).await]
+        let lock = SendLock::default();
+        let first = Load::start_with_lock(rig, machines[0], requests, lock.clone()).await;
+        [first, Load::start_with_lock(rig, machines[1], requests, lock).await]
     }
 
-    async fn start_on_turn(rig: &Rig, machine: usize, requests: &'static [Request], turn: Turn) -> Load {
+    async fn start_with_lock(rig: &Rig, machine: usize, requests: &'static [Request], lock: SendLock) -> Load {
         let client = Rc::new(rig.on(machine, Client::prepare).await);
-        let task = rig.server(machine).platform().tasks().spawn(client.clone().run(requests, turn));
+        let task = rig.server(machine).platform().tasks().spawn(client.clone().run(requests, lock));
         Load { client, task }
     }
 
@@ -151,10 +151,10 @@ impl Client {
         Client { server, volume, bytes, latencies: RefCell::default(), is_stopping: Cell::new(false) }
     }
 
-    async fn run(self: Rc<Client>, requests: &[Request], turn: Turn) {
+    async fn run(self: Rc<Client>, requests: &[Request], lock: SendLock) {
         let clock = self.server.platform().clock();
         while !self.is_stopping.get() {
-            while turn.is_taken.replace(true) {
+            while lock.is_taken.replace(true) {
                 clock.sleep(PAUSE / 10).await;
             }
             for request in requests {
@@ -164,7 +164,7 @@ impl Client {
                 tracing::debug!(node = self.server.stack.meta.name(), ?request, ?took, "a request is answered");
                 self.latencies.borrow_mut().entry(*request).or_default().push(took);
             }
-            turn.is_taken.set(false);
+            lock.is_taken.set(false);
             clock.sleep(PAUSE).await;
         }
     }
