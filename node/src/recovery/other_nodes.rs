@@ -41,7 +41,7 @@ pub(super) enum NodeState {
     WithoutReplica,
     /// The node has a replica, whose log ends at this position.
     Replica(LogPosition),
-    /// The node has a replica that does not run, so nobody knows where its log ends.
+    /// The node has a replica that does not run, so it cannot say where its log ends.
     Stopped(StoppedReplica),
     /// The node's replica is the leader, or follows a leader.
     Led,
@@ -87,8 +87,9 @@ impl OtherNodes {
     }
 }
 
-/// Finds out the state of a node. It refuses alike if it has no replica and if its replica does not run, so it is asked which
-/// is the case. A replica that is set aside for a refill does not count, because that is also the state of an emptied directory.
+/// Finds out the state of a node. A node without a replica and one whose replica does not run give the same answer to the first
+/// question, so a second one asks for stopped replicas. A replica that is set aside for a refill does not count, because that is
+/// also the state of an emptied directory.
 async fn state_of(peers: &Peers, address: &str) -> NodeState {
     let state = state_of_running_replica(peers, address).await;
     if state != NodeState::WithoutReplica {
