@@ -42,6 +42,8 @@ struct Failed {
     /// The store has said so itself, or a call has failed that began after another one had. One call without an answer, or
     /// several at the same time, may be the fault of this machine's own link.
     is_certain: bool,
+    /// One of the calls has timed out on a full link, where its connection may only have waited to send a lost packet again.
+    is_on_full_link: bool,
 }
 
 struct DiskMapState {
@@ -133,14 +135,22 @@ impl DiskMap {
 
     /// The store of this disk has refused a call because it has failed or is full.
     pub fn mark_failed(&self, disk: u64) {
-        self.0.failed.borrow_mut().insert(disk, Failed { at: self.0.meta.platform().clock().now(), is_certain: true });
+        let at = self.0.meta.platform().clock().now();
+        self.0.failed.borrow_mut().insert(disk, Failed { at, is_certain: true, is_on_full_link: false });
     }
 
     /// A call to this disk that started at `began` got no answer.
     pub fn mark_unanswered(&self, disk: u64, began: Instant) {
         let mut failed = self.0.failed.borrow_mut();
         let is_certain = failed.get(&disk).is_some_and(|last| last.is_certain || last.at <= began);
-        failed.insert(disk, Failed { at: self.0.meta.platform().clock().now(), is_certain });
+        let is_on_full_link = failed.get(&disk).is_some_and(|last| last.is_on_full_link);
+        failed.insert(disk, Failed { at: self.0.meta.platform().clock().now(), is_certain, is_on_full_link });
+    }
+
+    /// Like [`DiskMap::mark_unanswered`], for a call that has timed out while this process waited for the network.
+    pub(crate) fn mark_timed_out_on_full_link(&self, disk: u64, began: Instant) {
+        self.mark_unanswered(disk, began);
+        self.0.failed.borrow_mut().entry(disk).and_modify(|last| last.is_on_full_link = true);
     }
 
     /// Records that a call to this disk succeeded.
@@ -214,12 +224,24 @@ impl DiskMap {
         self.0.demoted.get() + self.0.meta.slowed_count()
     }
 
+    /// Whether lost packets of one connection can explain the failures of all these disks. The timeout has closed that connection,
+    /// so their machine gets another try on a new one.
+    fn are_behind_one_stalled_connection(&self, disks: &[u64]) -> bool {
+        let failures = self.0.failed.borrow();
+        let stalled = disks.iter().find(|disk| failures[disk].is_on_full_link);
+        stalled.is_some_and(|stalled| disks.iter().all(|disk| self.share_machine(*stalled, *disk)))
+    }
+
     /// The disks that new chunks should avoid.
     pub fn avoid(&self) -> Avoid {
         let now = self.0.meta.platform().clock().now();
         let failures = self.0.failed.borrow();
-        let failed: Vec<u64> = failures.keys().copied().filter(|disk| self.is_suspect(*disk)).collect();
-        let doubtful = failed.iter().copied().filter(|disk| !failures[disk].is_certain).collect();
+        let mut failed: Vec<u64> = failures.keys().copied().filter(|disk| self.is_suspect(*disk)).collect();
+        let mut doubtful: Vec<u64> = failed.iter().copied().filter(|disk| !failures[disk].is_certain).collect();
+        if self.are_behind_one_stalled_connection(&doubtful) {
+            failed.retain(|disk| !doubtful.contains(disk));
+            doubtful.clear();
+        }
         let slow = self.0.speeds.borrow().slow(now).filter(|disk| !self.0.meta.is_disk_judged(*disk)).collect();
         let mut sick = self.0.meta.sick_parts().map(|parts| parts.slow_disks.clone()).unwrap_or_default();
         sick.extend(self.0.straggled.borrow().keys().filter(|disk| self.is_straggler(**disk)));

@@ -116,6 +116,9 @@ impl Shards {
             Ok(_) => self.disks.mark_healthy(disk),
             Err(CallError::Refused(failure)) if failure.code != code::DISK && failure.code != code::FULL => {}
             Err(CallError::Refused(_) | CallError::Confused { .. }) => self.disks.mark_failed(disk),
+            Err(CallError::TimedOut { .. }) if self.peers.was_link_full_at(began) => {
+                self.disks.mark_timed_out_on_full_link(disk, began);
+            }
             Err(CallError::TimedOut { .. } | CallError::Unreachable { .. }) => self.disks.mark_unanswered(disk, began),
         }
         called

@@ -49,7 +49,8 @@ pub struct SourceRow {
     /// restored from the trash under another name.
     #[prost(string, tag = "7")]
     pub bucket: String,
-    /// The bucket had no tombstones at `since_ms`. Tombstones have no time, so only then is each known to concern this source.
+    /// At `since_ms` the bucket had no tombstones, followed no other store, and had not been moved from another one. Tombstones have
+    /// no time, so only then is each known to concern this source.
     #[prost(bool, tag = "8")]
     pub began_without_tombstones: bool,
 }

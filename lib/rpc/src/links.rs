@@ -25,8 +25,8 @@ const CONNECT_PAUSE: Duration = Duration::from_millis(200);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A handshake also gets this many times as long as its stream took, because a full link may have a long queue.
 const HANDSHAKE_ROUND_TRIPS: u32 = 3;
-/// A connection that has been silent for this long, and all through a call that timed out, is
-/// given up: its other end may be gone without a word, or wait for the rest of a damaged frame.
+/// A connection that has been silent for this long, and all through the timeout of a call, is given up. Its other end may be gone
+/// without a word or wait for the rest of a damaged frame, or TCP may wait for seconds before it sends a lost packet again.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
@@ -124,11 +124,10 @@ impl Links {
         self.0.borrow().get(&class)?.values().find_map(|link| link.connection()?.local_addr())
     }
 
-    /// A call that began at `since` has timed out.
-    pub fn close_if_silent(&self, address: &str, class: TrafficClass, since: Instant, now: Instant) {
+    /// A call has used up its `timeout`. It may have waited in a queue for longer, while earlier calls were still answered.
+    pub fn close_if_silent(&self, address: &str, class: TrafficClass, timeout: Duration, now: Instant) {
         let Some(connection) = self.find(address, class).and_then(|link| link.connection()) else { return };
-        let heard = connection.heard();
-        if heard < since && now.saturating_since(heard) >= SILENCE_MAX {
+        if now.saturating_since(connection.heard()) > timeout.max(SILENCE_MAX) {
             tracing::debug!(address, ?class, "connection is silent and is given up");
             connection.close();
         }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use crypto::sealing_key::SealingKeys;
 use futures_util::future::LocalBoxFuture;
 use platform::Platform;
-use platform::clock::Elapsed;
+use platform::clock::{Elapsed, Instant};
 use platform::injected::InjectedBug;
 use platform::reactor::remote::Remote;
 use platform::reactor::{Reactor, ReactorEnded};
@@ -357,6 +357,11 @@ impl Peers {
         Watch::new(&self.0.platform, &self.0.queueing)
     }
 
+    /// Whether requests of this reactor have waited for the network shortly before `moment`, or after it.
+    pub fn was_link_full_at(&self, moment: Instant) -> bool {
+        self.0.queueing.was_link_full_at(moment)
+    }
+
     /// Runs `future`, but drops it `limit` after this reactor was last seen to wait for its own link, or after now if that is later.
     /// It is for a wait behind writes that a full link may hold up for any time.
     pub async fn timeout_after_sending<F: Future>(&self, limit: Duration, future: F) -> Result<F::Output, Elapsed> {
@@ -410,7 +415,7 @@ impl Peers {
             let reply = match outcome {
                 Ok(reply) => reply?,
                 Err(_) => {
-                    self.0.links.close_if_silent(split_address(address).0, class, started, clock.now());
+                    self.0.links.close_if_silent(split_address(address).0, class, timeout, clock.now());
                     return Err(CallError::TimedOut { address: address.to_owned(), after: timeout });
                 }
             };

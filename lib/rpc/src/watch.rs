@@ -201,6 +201,11 @@ impl Queueing {
         self.last_sending.get()
     }
 
+    /// Whether a request was seen to wait for the link shortly before `moment`, or after it.
+    pub fn was_link_full_at(&self, moment: Instant) -> bool {
+        self.last_sending().is_some_and(|last| moment < last + QUEUEING_PERIOD)
+    }
+
     fn longest_at(&self, now: Instant) -> [Duration; 2] {
         let age = now.saturating_since(self.period_began.get());
         if age >= QUEUEING_PERIOD {

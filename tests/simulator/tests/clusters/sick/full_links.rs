@@ -15,7 +15,9 @@ use simulator::inspect;
 use types::ids::Partition;
 
 use super::load::{get, put};
-use super::rig::{REBUILD_DELAY, Rig, SECOND, SLOW_IN_PARALLEL, Setup, THREE, THREE_STRIPED};
+use super::rig::{
+    REBUILD_DELAY, Rig, SECOND, SLOW_BYTES_PER_S, SLOW_IN_PARALLEL, STRIPES, Setup, THREE, THREE_STRIPED,
+};
 
 const LINK: Link = Link { bytes_per_s: 4_000_000, queue: Duration::from_millis(20) };
 const UPLOAD_BYTES: usize = 1 << 20;
@@ -46,6 +48,34 @@ fn reads_that_began_before_the_link_was_full_wait_for_a_connection_that_stands_s
             assert_eq!(counts(), before_stall, "reconstructed and hedged reads");
         });
     }
+}
+
+/// A connection stands still for this long if the same packet is lost several times, because TCP doubles its wait each time.
+#[test]
+fn write_that_times_out_once_on_a_full_link_goes_on_with_all_machines() {
+    THREE_STRIPED.run(async |rig| {
+        let [_, writer, stalled] = rig.voters().await;
+        rig.on(writer, async |server| put(&server, "key", content(8, UPLOAD_BYTES)).await).await;
+        set_links(&rig);
+        // On so slow a link the other machines take too long for any to be a straggler.
+        rig.simulation().set_link(rig.name(writer), Link { bytes_per_s: SLOW_BYTES_PER_S, ..LINK });
+        let uploads = fill_links(&rig, &[writer]);
+        rig.sleep(3 * SECOND).await;
+        // The stall begins just after a heartbeat, so that it ends before the leader calls the machine silent.
+        let last_heartbeat = || rig.server(stalled).stack.meta.trust().1;
+        let earlier = last_heartbeat();
+        while last_heartbeat() == earlier {
+            rig.sleep(SECOND / 100).await;
+        }
+        rig.simulation().stall_link(rig.name(stalled), 28 * SECOND / 10);
+        rig.sleep(4 * SECOND).await;
+        uploads.set(0);
+        rig.within(20 * SECOND, "uploads go on", async || uploads.get() > 0).await;
+
+        let chunks = inspect::chunks(&rig.metadata().await);
+        assert!(chunks.values().any(|row| row.sealed_len > 0), "the writer has left no chunk: {chunks:?}");
+        assert!(chunks.values().all(|row| row.redundancy.policy() == Some(STRIPES)), "{chunks:?}");
+    });
 }
 
 #[test]
