@@ -159,3 +159,30 @@ fn large_answers_that_nobody_waits_for_are_not_sent() {
         assert!(simulation.traffic("server").sent_bytes < 8 * MIB as u64);
     });
 }
+
+#[test]
+fn timeout_closes_a_connection_that_stands_still_after_it_has_answered_earlier_calls() {
+    with_caller(async |simulation, caller| {
+        let append = |timeout_s: u64| {
+            let body = Request::Append(Append::default());
+            caller.0.call(
+                "server:1",
+                StoreId(1),
+                RequestId(1),
+                body,
+                vec![0; MIB].into(),
+                Duration::from_secs(timeout_s),
+            )
+        };
+        let stall = async {
+            caller.sleep_ms(1500).await;
+            simulation.stall_link("server", Duration::from_secs(10));
+        };
+        let (answers, ()) = join(join_all([append(2), append(2), append(60)]), stall).await;
+        let errors = Vec::from_iter(answers.into_iter().map(Result::err));
+        assert!(
+            matches!(errors[..], [None, Some(CallError::TimedOut { .. }), Some(CallError::Unreachable { .. })]),
+            "{errors:?}"
+        );
+    });
+}
