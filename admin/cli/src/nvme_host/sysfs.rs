@@ -1,14 +1,20 @@
 //! The subsystems of Bixi that the kernel is connected to.
 
 use std::fs::{self, OpenOptions};
+use std::io::Write;
 use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use block_gateway::nvme::names;
 use types::export::public_part;
 
 use crate::failure::Failure;
+
+/// How long to wait for the removal of a path that another thread or program has begun.
+const REMOVAL_PATIENCE: Duration = Duration::from_secs(90);
+const REMOVAL_CHECK_PERIOD: Duration = Duration::from_millis(20);
 
 /// An export as the kernel has it.
 #[derive(Clone)]
@@ -103,11 +109,25 @@ impl Controller {
         }
     }
 
+    /// Returns when the path is gone. The kernel, another thread or another program may be removing it at the same time.
     pub fn delete(&self) -> Result<(), Failure> {
-        match fs::write(self.directory.join("delete_controller"), "1") {
-            Err(error) if self.directory.exists() => Err(Failure::caused("cannot remove an NVMe path", &error)),
-            _ => Ok(()),
+        let switch = self.directory.join("delete_controller");
+        let Err(error) = OpenOptions::new().write(true).open(&switch).and_then(|mut file| file.write_all(b"1")) else {
+            return Ok(());
+        };
+        // A removal takes this file away before the directory, which stays until the path's requests have ended.
+        if switch.exists() {
+            return Err(Failure::caused("cannot remove an NVMe path", &error));
         }
+        for _ in 0..REMOVAL_PATIENCE.div_duration_f64(REMOVAL_CHECK_PERIOD) as u32 {
+            // If the file is back, a new path has got the same number.
+            if !self.directory.exists() || switch.exists() {
+                return Ok(());
+            }
+            std::thread::sleep(REMOVAL_CHECK_PERIOD);
+        }
+        let directory = self.directory.display();
+        Err(Failure::conflict(format!("the kernel is still removing the NVMe path {directory}; try again")))
     }
 }
 
@@ -127,4 +147,27 @@ fn entries(directory: &Path) -> Vec<(String, PathBuf)> {
     let mut all = Vec::from_iter(all.map(|entry| (entry.file_name().to_string_lossy().into_owned(), entry.path())));
     all.sort();
     all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn delete_waits_for_a_removal_that_has_begun_and_reports_any_other_failure() {
+        let controller = Controller::read(std::env::temp_dir().join(format!("bixi-nvme-{}", std::process::id())));
+        let switch = controller.directory.join("delete_controller");
+        fs::create_dir_all(&switch).expect("something that cannot be written");
+        assert!(controller.delete().is_err());
+
+        fs::remove_dir(&switch).expect("the removal begins");
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                std::thread::sleep(REMOVAL_CHECK_PERIOD * 3);
+                fs::remove_dir(&controller.directory).expect("nothing was created there");
+            });
+            assert!(controller.delete().is_ok() && !controller.directory.exists());
+        });
+        assert!(controller.delete().is_ok());
+    }
 }
