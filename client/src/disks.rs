@@ -224,8 +224,8 @@ impl DiskMap {
         self.0.demoted.get() + self.0.meta.slowed_count()
     }
 
-    /// Whether lost packets of one connection can explain the failures of all these disks. The timeout has closed that connection,
-    /// so their machine gets another try on a new one.
+    /// Whether lost packets of one connection can explain the failures of all these disks. Their machine then gets another try, on a
+    /// new connection if the timeout has closed the old one. A disk that hangs behind a full link looks the same, and gets that try too.
     fn are_behind_one_stalled_connection(&self, disks: &[u64]) -> bool {
         let failures = self.0.failed.borrow();
         let stalled = disks.iter().find(|disk| failures[disk].is_on_full_link);
