@@ -21,7 +21,7 @@
 #   make ceilings  what one group of the metadata serves with throttled replicas, beside what the simulator predicts (as root)
 #   make counts   commits, rows, bytes and instructions for each operation; fails above their budgets (as root)
 #   make guest    the Linux guest that `make test` boots: QEMU, a kernel and tools from Debian, not installed
-#   make bench    what this machine reaches
+#   make bench    what this machine reaches. This, scale, ceilings and each compare build the profile dist; PROFILE=release builds sooner
 #   make compare  S3 and files beside the peers on PATH, the last release and fio, in turns; with ARGS, S3 alone and no release
 #   make compare-files  everyday programs on a mount, beside MooseFS and the local disk
 #   make compare-nfs  Linux's NFS client in a guest, with versions 3 and 4.2, beside nfs-ganesha if it is installed
@@ -46,9 +46,10 @@ export PATH := $(PATH):$(HOME)/.cargo/bin
 # The checkout stays clean.
 export PYTHONDONTWRITEBYTECODE := 1
 
-# Packages are optimised throughout; `release` leaves some crates out, to compile sooner.
+# Packages are optimised throughout, and benchmarks measure what is packed. `release` leaves some crates out, to compile sooner.
 PROFILE = release
-deb tarball: PROFILE = dist
+deb tarball bench scale ceilings compare: PROFILE = dist
+compare-%: PROFILE = dist
 BIN = $(CARGO_TARGET_DIR)/$(PROFILE)/bixi
 # Around each build: cargo knows the times of files, not their contents, and several checkouts build into one directory.
 RESTORE = "$(PYTHON)" .ci/source_times.py restore "$(CARGO_TARGET_DIR)"
@@ -67,7 +68,7 @@ QUICK_PROGRAMS := $(CARGO_TARGET_DIR)/quick/release
 # The JUnit reports of the last `make test`.
 REPORTS := $(CARGO_TARGET_DIR)/reports
 BIN_SIM := $(CARGO_TARGET_DIR)/release/bixi-sim
-BIN_SCALE := $(CARGO_TARGET_DIR)/release/bixi-scale
+BIN_SCALE = $(CARGO_TARGET_DIR)/$(PROFILE)/bixi-scale
 BIN_FUZZ := $(CARGO_TARGET_DIR)/release/bixi-fuzz
 VENV ?= $(HOME)/.cache/bixi-venv
 # Debian's own Python, because python3-venv belongs to it.
@@ -264,9 +265,10 @@ programs: rocksdb
 	$(CARGO) build $(OPTIMISED) --package=bixi-{simulator,fuzz,metaserver,benches} --bin={bixi,bixi-sim,bixi-fuzz,bixi-state,fabricate}
 	$(RECORD)
 
+# The program and the tools that measure it, in one profile.
 bench-programs: rocksdb
 	@$(RESTORE)
-	$(CARGO) build $(OPTIMISED) --package=bixi-{simulator,benches} --bins
+	$(CARGO) build --profile $(PROFILE) --package=bixi{,-simulator,-benches} --bin={bixi,bixi-scale,fabricate,erasure,reactors,policy}
 	$(RECORD)
 
 # Unit tests take longer to optimise than to run. Whole simulated clusters do not.
@@ -512,15 +514,14 @@ sim-mutants: setup programs
 
 # The machine must do nothing else. SEED=s draws other placements for the planning, and ARGS go to it;
 # CLUSTER_ARGS go to benches/scale/run.py, whose --help lists the sizes.
-scale: setup programs bench-programs faultdev venv
+scale: setup bench-programs faultdev venv
 	@report=(--report docs/internals/scale.md --revision "$$(git describe --always --dirty 2>/dev/null || echo unknown)")
 	"$(BIN_SCALE)" $(if $(SEED),--seed $(SEED)) "$${report[@]}" $(ARGS)
 	"$(VENV)/bin/python" benches/scale/run.py --program "$(BIN)" --faultdev "$(CARGO_TARGET_DIR)/faultdev/release/faultdev" \
 	  --check "$${report[@]}" $(CLUSTER_ARGS)
 
-bench: setup bench-programs build
-	@"$(CARGO_TARGET_DIR)/release/erasure"
-	"$(CARGO_TARGET_DIR)/release/reactors"
+bench: setup bench-programs
+	@for one in erasure policy reactors; do "$(CARGO_TARGET_DIR)/$(PROFILE)/$$one"; done
 	BIXI="$(BIN)" benches/server.sh
 
 # Sets `beside` to the flags that add the newest release as a column. It is built once, in ten minutes.
@@ -559,7 +560,7 @@ compare-space: setup build faultdev venv
 	@PATH="$$PATH:$(CLIENTS)/conda/bin" PYTHONPATH=tests:tests/faults:benches BIXI_TEST_PROGRAM="$(BIN)" \
 	  "$(VENV)/bin/python" -P benches/compare_space.py $(or $(ARGS),--dir /dev/shm --write)
 
-ceilings: setup programs venv
+ceilings: setup programs build venv
 	@"$(VENV)/bin/python" benches/ceilings.py --program "$(BIN)" --simulator "$(BIN_SIM)" $(ARGS)
 
 compare-tables: setup build venv
