@@ -85,7 +85,8 @@ def sentences_of_readme() -> list[str]:
     volumes = [generated(PERFORMANCE, "make compare-volumes")]
     many, single = (ratios(objects, [f"{verb} 4K, {count} at once" for verb in ("PUT", "GET")], "Bixi", "MinIO") for count in (16, 1))
     medium = ratios(objects, ["PUT 1M, 8 at once", "GET 1M, 8 at once, not cached"], "Bixi", "MinIO")
-    large = ratios(objects, ["PUT 64M, 1 at once", "multipart 32M in parts of 8M, 8 at once, 4+2", "GET 64M, 2 at once"], "Bixi", "MinIO")
+    uploads = ratios(objects, ["PUT 64M, 1 at once", "multipart 32M in parts of 8M, 8 at once, 4+2"], "Bixi", "MinIO")
+    downloads = ratios(objects, ["GET 64M, 2 at once"], "Bixi", "MinIO")
     writes = ratios(volumes, ["write 4K, 1 at once", "write 4K, 32 at once"], "Bixi", "Ceph RBD")
     in_order = ratios(volumes, ["first fill, 1M in order, 8 at once", "write 1M in order, 8 at once"], "Bixi", "Ceph RBD")
     reads = ratios(volumes, ["read 1M in order, 8 at once", "the same after random writes"], "Bixi", "Ceph RBD")
@@ -94,7 +95,8 @@ def sentences_of_readme() -> list[str]:
         f"| PUTs and GETs of 4 KiB, 16 at once | {span(many)} times MinIO |",
         f"| the same, one at a time | {span(single)} times MinIO |",
         f"| PUTs and uncached GETs of 1 MiB | {span(medium, 1)} times MinIO |",
-        f"| PUTs and GETs of 32 to 64 MiB | {span(large, 1)} times MinIO |",
+        f"| PUTs of 32 to 64 MiB | {span(uploads, 1)} times MinIO |",
+        f"| GETs of 64 MiB | {span(downloads, 1)} times MinIO |",
         f"| a volume's small durable writes | {span(writes)} times Ceph RBD |",
         f"| a volume's sequential writes | {span(in_order, 1)} times Ceph RBD |",
         f"| a volume's sequential reads | {span(reads, 1)} times Ceph RBD |",
