@@ -65,10 +65,11 @@ class Site:
     """A running server behind a link."""
 
     def __init__(self, args: argparse.Namespace, stack: contextlib.ExitStack) -> None:
-        self.args, self.nbd, self.link = args, f"127.0.0.1:{free_port()}", Link(free_port(), stack)
-        ports = f"--nbd-addr={self.nbd} --site-addr=127.0.0.1:{self.link.target_port} --site-public-addr=127.0.0.1:{self.link.port}"
+        self.args, self.link = args, Link(free_port(), stack)
+        ports = f"--site-addr=127.0.0.1:{self.link.target_port} --site-public-addr=127.0.0.1:{self.link.port}"
         store = stack.enter_context(bixi(f"{args.program} {ports}", Shape(1, 1), args.program, args.parent))
         self.s3_port, self.credentials = int(store.servers[0].s3.rsplit(":", 1)[1]), store.credentials
+        self.nbd = store.servers[0].nbd
         self.flags = [*store.admin_flags, "--timeout=600", "--output=json"]
 
     def run(self, *words: str) -> Any:
