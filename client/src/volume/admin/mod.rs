@@ -1,6 +1,7 @@
 //! Volume operations that touch only metadata: create, list, grow, clone, rename, delete.
 
 pub(super) mod numbered;
+pub(super) mod pages;
 pub(super) mod trash;
 
 use async_recursion::async_recursion as boxed;
@@ -12,7 +13,7 @@ use proto::rows::RedundancyRow;
 use proto::volume::{
     AskSnapshots, AskVolumeChunks, AskVolumes, AskWatch, CloneVolume, CreateVolume, DeleteSnapshot, DeleteVolume,
     Encryption, FlattenVolume, Provisioning, Qos, RenameVolume, ResizeVolume, SetQos, SnapshotRow, VolumeChunk,
-    VolumeFilter, VolumeRow, WantSnapshot,
+    VolumeRow, WantSnapshot,
 };
 use proto::{ask, level};
 use types::ids::{Partition, VolumeId};
@@ -85,23 +86,6 @@ pub async fn create(
 #[boxed(?Send)]
 pub async fn list(meta: &MetaClient) -> Result<Vec<VolumeRow>, VolumeError> {
     meta.query(ask::Volumes(AskVolumes::default())).await.map_err(meta_error)
-}
-
-/// Lists some volumes in pages, for work that every node repeats. One that is renamed meanwhile may be missed.
-pub(crate) async fn list_only(meta: &MetaClient, filter: VolumeFilter) -> Result<Vec<VolumeRow>, VolumeError> {
-    const PAGE_ROWS: u32 = 256;
-    let mut rows: Vec<VolumeRow> = Vec::new();
-    loop {
-        let after = rows.last().map(|row| row.name.clone()).unwrap_or_default();
-        let ask = AskVolumes { filter: filter.into(), after: after.clone(), max: Some(PAGE_ROWS) };
-        let mut page = meta.query(ask::Volumes(ask)).await.map_err(meta_error)?;
-        page.retain(|row| row.name > after && filter.accepts(row));
-        let is_last = page.len() != PAGE_ROWS as usize;
-        rows.append(&mut page);
-        if is_last {
-            return Ok(rows);
-        }
-    }
 }
 
 /// Looks up a volume by name.

@@ -18,7 +18,8 @@ use proto::level;
 use proto::volume::{VolumeFilter, VolumeRow};
 
 use super::recover::AttachOptions;
-use crate::volume::admin::{level_of, list_only, named};
+use crate::volume::admin::pages::list_only;
+use crate::volume::admin::{level_of, named};
 use crate::volume::config::MaintenanceConfig;
 use crate::volume::context::VolumeContext;
 use crate::volume::device::Volume;

@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 
 use platform::clock::Instant;
 use platform::worker::{Next, Problem, StepResult, Worker};
-use proto::volume::VolumeRow;
+use proto::volume::{VolumeFilter, VolumeRow};
 use types::ids::VolumeId;
 
 use super::recover::AttachOptions;
-use crate::volume::admin::list;
+use crate::volume::admin::pages::list_only;
 use crate::volume::config::MaintenanceConfig;
 use crate::volume::context::VolumeContext;
 use crate::volume::device::Volume;
@@ -46,7 +46,7 @@ impl Worker for DetachRetries {
 
     async fn step(&mut self) -> StepResult {
         if self.context.meta.session() != 0 {
-            match list(&self.context.meta).await {
+            match list_only(&self.context.meta, VolumeFilter::Owned).await {
                 Ok(rows) => self.detach_leaked(&rows).await,
                 Err(error) => {
                     return Err(Problem::new("volumes could not be listed", error, self.config.idle * PERIOD));
@@ -58,12 +58,11 @@ impl Worker for DetachRetries {
 }
 
 impl DetachRetries {
+    /// All `rows` have an owner, and none for maintenance.
     async fn detach_leaked(&mut self, rows: &[VolumeRow]) {
         let now = self.context.meta.platform().clock().now();
         let session = self.context.meta.session();
-        let is_leaked = |row: &&VolumeRow| {
-            session != 0 && row.session == session && !row.is_maintained && !self.context.meta.owned().is_held(row.id())
-        };
+        let is_leaked = |row: &&VolumeRow| row.session == session && !self.context.meta.owned().is_held(row.id());
         let found: BTreeMap<u64, &VolumeRow> = rows.iter().filter(is_leaked).map(|row| (row.id, row)).collect();
         self.leaked.retain(|id, (epoch, _)| found.get(id).is_some_and(|row| row.epoch == *epoch));
         for (id, row) in found {

@@ -17,7 +17,7 @@ pub struct NoteFormat {
     pub format: i32,
 }
 
-/// Asks for volumes in the order of their names. Leaders of earlier releases answer with all volumes.
+/// Asks for volumes in the order of their names. Leaders of earlier releases may ignore the filter, or the filter and the page.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct AskVolumes {
     #[prost(enumeration = "VolumeFilter", tag = "1")]
@@ -36,6 +36,8 @@ pub enum VolumeFilter {
     NeedingMaintenance = 1,
     /// Those whose snapshots count against a tenant's quota.
     Metered = 2,
+    /// Those that a session owns, other than for maintenance.
+    Owned = 3,
 }
 
 impl VolumeFilter {
@@ -44,6 +46,7 @@ impl VolumeFilter {
             VolumeFilter::All => true,
             VolumeFilter::NeedingMaintenance => row.is_untidy || row.is_flattening,
             VolumeFilter::Metered => row.snapshots_made > 0 && split_account(&row.name).0.is_some(),
+            VolumeFilter::Owned => row.has_owner() && !row.is_maintained,
         }
     }
 }
