@@ -111,7 +111,7 @@ pub(crate) fn view(txn: &Txn<'_>, mut rows: Vec<VolumeRow>) -> Result<Vec<Volume
 
 pub(crate) fn list(txn: &Txn<'_>, ask: &AskVolumes) -> Result<Vec<VolumeRow>, StoreFault> {
     let max = ask.max.map_or(usize::MAX, |max| max as usize);
-    view(txn, txn.find(&keys::after(&keys::volume(&ask.after)), max, |row| Ok(ask.filter().accepts(row)))?)
+    view(txn, txn.find(&keys::after(&keys::volume(&ask.after)), max, |row| Ok(ask.accepts(row)))?)
 }
 
 /// The volume of a name, if nothing stands against its deletion.

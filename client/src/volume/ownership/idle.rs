@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use platform::clock::Instant;
 use platform::worker::{Next, Problem, StepResult, Worker};
 use proto::level;
-use proto::volume::{VolumeFilter, VolumeRow};
+use proto::volume::{AskVolumes, VolumeFilter, VolumeRow};
 
 use super::recover::AttachOptions;
 use crate::volume::admin::pages::list_only;
@@ -70,7 +70,7 @@ impl IdleMaintenance {
     /// Picks a volume that needs maintenance, if there is one, and maintains it.
     async fn maintain_one(&mut self) -> Result<(), VolumeError> {
         let clock = self.context.meta.platform().clock().clone();
-        let mut rows = list_only(&self.context.meta, VolumeFilter::NeedingMaintenance).await?;
+        let mut rows = list_only(&self.context.meta, AskVolumes::only(VolumeFilter::NeedingMaintenance)).await?;
         // A maintenance owner, possibly this process, may have stopped without detaching.
         let is_left = |row: &VolumeRow| row.is_abandoned || row.session == self.context.meta.session();
         let is_free = |row: &VolumeRow| !row.has_owner() || row.is_maintained && is_left(row);

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use platform::clock::Instant;
 use platform::worker::{Next, Problem, StepResult, Worker};
-use proto::volume::{VolumeFilter, VolumeRow};
+use proto::volume::{AskVolumes, VolumeFilter, VolumeRow};
 use types::ids::VolumeId;
 
 use super::recover::AttachOptions;
@@ -45,8 +45,10 @@ impl Worker for DetachRetries {
     }
 
     async fn step(&mut self) -> StepResult {
-        if self.context.meta.session() != 0 {
-            match list_only(&self.context.meta, VolumeFilter::Owned).await {
+        let session = self.context.meta.session();
+        if session != 0 {
+            let own = AskVolumes { session: Some(session), ..AskVolumes::only(VolumeFilter::Owned) };
+            match list_only(&self.context.meta, own).await {
                 Ok(rows) => self.detach_leaked(&rows).await,
                 Err(error) => {
                     return Err(Problem::new("volumes could not be listed", error, self.config.idle * PERIOD));
@@ -58,7 +60,7 @@ impl Worker for DetachRetries {
 }
 
 impl DetachRetries {
-    /// All `rows` have an owner, and none for maintenance.
+    /// None of the `rows` is owned for maintenance. The session may have changed since they were listed.
     async fn detach_leaked(&mut self, rows: &[VolumeRow]) {
         let now = self.context.meta.platform().clock().now();
         let session = self.context.meta.session();

@@ -12,7 +12,7 @@ use platform::worker::{Next, Problem, StepResult, Worker};
 use proto::keys::partition_of;
 use proto::operations::Body;
 use proto::rows::ExtentRow;
-use proto::volume::{Held, NoteHeldBytes, SnapshotRow, VolumeFilter, VolumeRow};
+use proto::volume::{AskVolumes, Held, NoteHeldBytes, SnapshotRow, VolumeFilter, VolumeRow};
 use types::checksum::crc64;
 
 use super::read_root;
@@ -105,7 +105,7 @@ impl Worker for SnapshotMeter {
     }
 
     async fn step(&mut self) -> StepResult {
-        let rows = list_only(&self.meta, VolumeFilter::Metered)
+        let rows = list_only(&self.meta, AskVolumes::only(VolumeFilter::Metered))
             .await
             .map_err(|error| Problem::new("volumes could not be listed", error, PERIOD))?;
         let mut problem = None;

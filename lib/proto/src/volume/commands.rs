@@ -17,7 +17,7 @@ pub struct NoteFormat {
     pub format: i32,
 }
 
-/// Asks for volumes in the order of their names. Leaders of earlier releases may ignore the filter, or the filter and the page.
+/// Asks for volumes in the order of their names. Leaders of earlier releases may ignore any of these fields.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct AskVolumes {
     #[prost(enumeration = "VolumeFilter", tag = "1")]
@@ -27,6 +27,20 @@ pub struct AskVolumes {
     pub after: String,
     #[prost(uint32, optional, tag = "3")]
     pub max: Option<u32>,
+    /// Only the volumes that this session owns.
+    #[prost(uint64, optional, tag = "4")]
+    pub session: Option<u64>,
+}
+
+impl AskVolumes {
+    pub fn only(filter: VolumeFilter) -> AskVolumes {
+        AskVolumes { filter: filter.into(), ..AskVolumes::default() }
+    }
+
+    /// Whether the row belongs to the list, on whichever page.
+    pub fn accepts(&self, row: &VolumeRow) -> bool {
+        self.filter().accepts(row) && self.session.is_none_or(|session| session == row.session)
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Enumeration)]

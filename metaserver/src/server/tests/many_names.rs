@@ -60,9 +60,10 @@ fn workers_lists_and_quotas_read_no_whole_table_on_the_reactor() {
         assert_eq!(world.ask_reading_little(ask::Usage).await.usage.len(), COUNT + 1);
         assert_eq!(world.ask_reading_little(ask::Volumes(AskVolumes::default())).await.len(), COUNT);
         for filter in [VolumeFilter::NeedingMaintenance, VolumeFilter::Owned] {
-            let some = AskVolumes { filter: filter.into(), ..AskVolumes::default() };
-            assert_eq!(world.ask_reading_little(ask::Volumes(some)).await, []);
+            assert_eq!(world.ask_reading_little(ask::Volumes(AskVolumes::only(filter))).await, []);
         }
+        let of_one_session = AskVolumes { session: Some(7), ..AskVolumes::default() };
+        assert_eq!(world.ask_reading_little(ask::Volumes(of_one_session)).await, []);
         let page = AskVolumes { after: "name0007".into(), max: Some(2), ..AskVolumes::default() };
         let page = world.ask_reading_little(ask::Volumes(page)).await;
         assert_eq!(Vec::from_iter(page.iter().map(|row| &row.name)), ["name0008", "name0009"]);
