@@ -6,9 +6,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use platform::clock::Instant;
-use proto::site::change::Named;
-use proto::site::query::HistoryUse;
-use proto::site::questions;
 use types::ids::DatasetId;
 use types::size::format_size;
 
@@ -133,21 +130,6 @@ impl Misfits {
             || spare_bytes > last.spare_bytes.max(last.fetched_bytes).saturating_add(clearly);
         if has_chance { Ok(()) } else { Err(last.error) }
     }
-}
-
-/// Fails while the standby holds more for the owner of a dataset than its quota permits. Other accounts go on.
-pub(super) async fn require_share(context: &SiteContext, dataset: DatasetId) -> Result<()> {
-    let found = context.meta.ask(questions::History(Named { dataset: dataset.0 })).await?.history_use;
-    let Some(HistoryUse { account, held_bytes, limit_bytes }) = found.filter(|used| used.held_bytes > used.limit_bytes)
-    else {
-        return Ok(());
-    };
-    Err(SiteError::NoRoom(format!(
-        "the standby holds {} for the account {account}, whose quota permits {} with history. It goes on when some history has \
-         expired, or after bixi site set --history-factor",
-        format_size(held_bytes),
-        format_size(limit_bytes)
-    )))
 }
 
 #[cfg(test)]

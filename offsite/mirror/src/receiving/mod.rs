@@ -5,6 +5,7 @@
 mod buckets;
 mod fetching;
 mod free_capacity;
+mod history_share;
 mod increments;
 pub(crate) mod role_changes;
 pub(crate) mod unreadable;
@@ -26,6 +27,7 @@ use types::ids::DatasetId;
 
 use self::fetching::Allowance;
 use self::free_capacity::{FailedTransfer, Misfits, Reserve};
+use self::history_share::ReceivedSizes;
 use self::unreadable::{ReadFailures, Remedy};
 use self::volumes::Attachments;
 use crate::context::SiteContext;
@@ -44,6 +46,7 @@ pub(crate) struct Receiver {
     read_failures: ReadFailures,
     reserve: Reserve,
     misfits: Misfits,
+    sizes: ReceivedSizes,
 }
 
 /// How a round has ended.
@@ -67,6 +70,7 @@ impl Receiver {
             read_failures: ReadFailures::default(),
             reserve: Reserve::default(),
             misfits: Misfits::default(),
+            sizes: ReceivedSizes::default(),
         }
     }
 
@@ -162,7 +166,11 @@ impl Receiver {
         let mut allowances = Vec::new();
         for (dataset, offer) in datasets.iter().zip(&answer.offers) {
             let is_limited = has_level && !offer.is_final && dataset.view.row.transfer.is_none();
-            allowances.push(if is_limited { self.allowance(dataset, offer).await? } else { Allowance::default() });
+            allowances.push(if is_limited {
+                self.sizes.allowance(&self.context, dataset, offer).await?
+            } else {
+                Allowance::default()
+            });
         }
         let begun = datasets.iter().filter_map(|dataset| dataset.view.row.transfer.as_ref());
         let fetched_before: u64 = begun.map(|transfer| transfer.copied_bytes).sum();
@@ -189,17 +197,9 @@ impl Receiver {
         };
         let members = rows.iter().map(|row| AtStep { dataset: row.id, step: row.step, volume_epoch: 0 }).collect();
         meta.change(SiteChange::Commit(Commit { members })).await?;
+        rows.iter().zip(&answer.offers).for_each(|(row, offer)| self.sizes.note(row.id(), offer));
         self.context.platform().cover("site commits a transfer");
         Ok(Pulled { asked, age_ms: first.age_ms, has_committed: true, pause_ms })
-    }
-
-    /// An account that is beyond its share may still shrink: it fetches no more bytes than its dataset loses.
-    async fn allowance(&self, dataset: &Dataset, offer: &SnapshotOffer) -> Result<Allowance> {
-        let limit = match free_capacity::require_share(&self.context, dataset.view.row.id()).await {
-            Err(error @ SiteError::NoRoom(_)) => Some((dataset.total_bytes.saturating_sub(offer.total_bytes), error)),
-            other => other.map(|()| None)?,
-        };
-        Ok(Allowance { limit, ..Allowance::default() })
     }
 
     /// Frees what a transfer has stored before it found no room, so that the other datasets go on.
