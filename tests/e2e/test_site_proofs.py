@@ -231,40 +231,6 @@ def test_a_tenants_mirror_goes_on_when_its_history_has_expired(pair):
     assert contents(west.s3, bucket.name) == {"key": DAMAGED}
 
 
-@pytest.mark.parametrize("kind", ["flat", "tree"])
-def test_diverged_writes_do_not_let_a_tenant_pass_its_share_of_the_history(pair, kind):
-    east, west = pair
-    tenant, bucket = Caller(east.server, new_account(east.server)), "data"
-    east.bixi("quota", "set", "--account", tenant.name, "--bytes", "3500K")
-    tenant.bixi("bucket", "create", bucket, "--kind", kind)
-    west.catch_up("accounts", bucket)
-    west.server.kill()
-    tenant.principal.s3.put_object(Bucket=bucket, Key="diverged", Body=DAMAGED * 2)
-    east.server.kill()
-    west.server.start()
-    west.bixi("site", "failover", "--yes")
-    east.server.start()
-    east.bixi("site", "rejoin", "--wait", "60s")
-    east.bixi("site", "set", "--history-factor", "1")
-
-    # Three versions fit, and four do not. The diverged object was not received, so it takes none of the share.
-    for number in range(4):
-        west.s3.put_object(Bucket=bucket, Key="key", Body=harness.noise(str(number), MIB))
-        east.catch_up("accounts", bucket)
-    west.s3.put_object(Bucket=bucket, Key="key", Body=DAMAGED)
-    wait_for_problem(east, bucket, tenant.name)
-    west.s3.put_object(Bucket=bucket, Key="key", Body=BODY)
-    east.catch_up(bucket)
-    assert contents(east.s3, bucket) == {"key": BODY}, "it may still shrink"
-
-    # A new process does not know how large the primary's bucket was.
-    east.server.kill()
-    west.s3.put_object(Bucket=bucket, Key="key", Body=DAMAGED)
-    east.server.start()
-    wait_for_problem(east, bucket, tenant.name)
-    assert contents(east.s3, bucket) == {"key": BODY}
-
-
 @pytest.mark.skipif(os.geteuid() != 0, reason="loop devices need root")
 def test_a_nearly_full_standby_stops_receiving_and_takes_writes_after_a_failover(tmp_path):
     with FileSystem(tmp_path / "small", 400) as small, two_sites(tmp_path, dirs=[small.path / "disk"]) as (east, west):

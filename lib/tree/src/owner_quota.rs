@@ -3,7 +3,7 @@
 //! An operation adds up by how much it changes that share, and [`Tree::run`] passes the sum on.
 
 use proto::tree::errno::Errno;
-use proto::tree::rows::{InodeRow, TreeRow};
+use proto::tree::rows::{InodeRow, TreeRow, Usage};
 
 use crate::inode::ROOT;
 use crate::keys;
@@ -19,10 +19,13 @@ pub struct TreeBytes {
 /// The share of a stored tree whose rows `get` reads. It is nothing once a purge has removed the head.
 pub fn share(get: impl Fn(&[u8]) -> Result<Option<Vec<u8>>>) -> Result<TreeBytes> {
     let Some(head) = get(&[keys::HEAD])? else { return Ok(TreeBytes::default()) };
-    // A flat bucket has no root.
+    Ok(TreeBytes { files: usage(get)?.bytes as u64, snapshots: decode::<TreeRow>(&head)?.snapshot_bytes })
+}
+
+/// What lies below the root of a stored tree. A flat bucket has no root.
+pub fn usage(get: impl Fn(&[u8]) -> Result<Option<Vec<u8>>>) -> Result<Usage> {
     let root = get(&keys::of(keys::INODE, &[ROOT]))?.map(|root| decode::<InodeRow>(&root)).transpose()?;
-    let directory = root.and_then(|root| root.node?.directory).unwrap_or_default();
-    Ok(TreeBytes { files: directory.usage.bytes as u64, snapshots: decode::<TreeRow>(&head)?.snapshot_bytes })
+    Ok(root.and_then(|root| root.node?.directory).unwrap_or_default().usage)
 }
 
 /// The quota with what the operation has changed so far.

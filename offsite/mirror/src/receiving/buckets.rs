@@ -81,6 +81,9 @@ impl PageReceiver<'_> {
         if page.is_whole {
             self.compare_with_own(&mut page, cursor, is_to_user_snapshot).await?;
         }
+        // Small files, tags and attributes have no blobs. Their bytes lie in the rows.
+        let written = page.rows.iter().filter(|row| !row.is_removal);
+        self.fetcher.allowance.charge(written.map(|row| (row.key.len() + row.value.len()) as u64).sum())?;
         let uses = page.rows.clone();
         let checks = BlobChecks::new(context);
         for row in &mut page.rows {

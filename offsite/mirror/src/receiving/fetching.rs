@@ -29,12 +29,22 @@ pub(super) struct Fetcher<'a> {
     pub allowance: &'a Allowance,
 }
 
-/// The bytes that a transfer has asked for, and how many it may.
-#[derive(Default)]
+/// The bytes that the transfer of a dataset or group has asked for, and how many it may.
 pub(super) struct Allowance {
     pub fetched_bytes: Cell<u64>,
     /// For an account that is beyond its share: the most bytes, and the refusal of more.
     pub limit: Option<(u64, SiteError)>,
+}
+
+impl Allowance {
+    /// Counts these bytes, and fails if they are too many.
+    pub fn charge(&self, len: u64) -> Result<()> {
+        self.fetched_bytes.update(|fetched| fetched.saturating_add(len));
+        match &self.limit {
+            Some((most, error)) if self.fetched_bytes.get() > *most => Err(error.clone()),
+            _ => Ok(()),
+        }
+    }
 }
 
 /// A part of one of the wanted sources.
@@ -105,12 +115,7 @@ impl Fetcher<'_> {
         if let Some(reserve) = self.reserve {
             reserve.admit(self.context, len).await?;
         }
-        self.allowance.fetched_bytes.update(|fetched| fetched + len);
-        if let Some((_, error)) =
-            self.allowance.limit.as_ref().filter(|(most, _)| self.allowance.fetched_bytes.get() > *most)
-        {
-            return Err(error.clone());
-        }
+        self.allowance.charge(len)?;
         self.throttle.admit(self.context.clock(), len).await;
         let request = ReadRequest { dataset: self.diff.dataset, snapshot: self.diff.target, sources };
         let mut bytes = self.link.read(PeerQuestion::Read(request)).await?;

@@ -8,13 +8,12 @@ use std::collections::BTreeMap;
 
 use proto::site::change::Named;
 use proto::site::link::SnapshotOffer;
-use proto::site::query::HistoryUse;
+use proto::site::query::{DatasetView, HistoryUse};
 use proto::site::questions;
 use proto::site::rows::SnapshotName;
 use types::ids::DatasetId;
 use types::size::format_size;
 
-use super::fetching::Allowance;
 use crate::context::SiteContext;
 use crate::error::{Result, SiteError};
 use crate::metadata::Dataset;
@@ -28,33 +27,40 @@ impl ReceivedSizes {
         self.0.borrow_mut().insert(dataset, (offer.name, offer.total_bytes));
     }
 
-    /// How many bytes the transfer of this offer may fetch.
-    pub async fn allowance(
+    /// If the account is beyond its share: the most bytes that the transfer of a dataset, or of a whole group, may fetch, and the
+    /// refusal of more. What the transfer has stored before an interruption does not put the account beyond its share.
+    pub async fn limit(
         &self,
         context: &SiteContext,
-        dataset: &Dataset,
-        offer: &SnapshotOffer,
-    ) -> Result<Allowance> {
-        let refusal = refusal_beyond_share(context, dataset.view.row.id()).await?;
-        Ok(Allowance { limit: refusal.map(|error| (self.shrinkage(dataset, offer), error)), ..Allowance::default() })
+        datasets: &[Dataset],
+        offered_bytes: u64,
+        stored_bytes: u64,
+    ) -> Result<Option<(u64, SiteError)>> {
+        let refusal = refusal_beyond_share(context, datasets[0].view.row.id(), stored_bytes).await?;
+        let bytes_before = datasets.iter().map(|dataset| self.bytes_before(dataset)).fold(0, u64::saturating_add);
+        Ok(refusal.map(|error| (bytes_before.saturating_sub(offered_bytes), error)))
     }
 
-    fn shrinkage(&self, dataset: &Dataset, offer: &SnapshotOffer) -> u64 {
-        let newest = dataset.view.newest.as_ref().map(|newest| newest.name);
-        let bytes_before = match self.0.borrow().get(&dataset.view.row.id()) {
-            Some((name, offered_bytes)) if Some(*name) == newest => *offered_bytes,
-            // A new worker has only this site's count, which is certain to be too high beside a diverged snapshot.
-            _ if dataset.view.row.diverged.is_empty() => dataset.total_bytes,
+    /// The size of the newest snapshot that the standby has. A new clone has none, whatever its base holds.
+    fn bytes_before(&self, dataset: &Dataset) -> u64 {
+        let DatasetView { row, newest: Some(newest), .. } = &dataset.view else { return 0 };
+        match self.0.borrow().get(&row.id()) {
+            Some((name, offered_bytes)) if *name == newest.name => *offered_bytes,
+            // A new worker has only this site's count, which includes diverged snapshots and a half-received transfer.
+            _ if row.diverged.is_empty() && row.transfer.is_none() => dataset.total_bytes,
             _ => 0,
-        };
-        bytes_before.saturating_sub(offer.total_bytes)
+        }
     }
 }
 
 /// The refusal, if the standby holds more for the owner of a dataset than its quota permits. Other accounts go on.
-async fn refusal_beyond_share(context: &SiteContext, dataset: DatasetId) -> Result<Option<SiteError>> {
+async fn refusal_beyond_share(
+    context: &SiteContext,
+    dataset: DatasetId,
+    exempt_bytes: u64,
+) -> Result<Option<SiteError>> {
     let found = context.meta.ask(questions::History(Named { dataset: dataset.0 })).await?.history_use;
-    let beyond = found.filter(|used| used.held_bytes > used.limit_bytes);
+    let beyond = found.filter(|used| used.held_bytes.saturating_sub(exempt_bytes) > used.limit_bytes);
     Ok(beyond.map(|HistoryUse { account, held_bytes, limit_bytes }| {
         SiteError::NoRoom(format!(
             "the standby holds {} for the account {account}, whose quota permits {} with history. It goes on when some history has \
@@ -67,50 +73,29 @@ async fn refusal_beyond_share(context: &SiteContext, dataset: DatasetId) -> Resu
 
 #[cfg(test)]
 mod tests {
-    use proto::site::query::DatasetView;
-    use proto::site::rows::{DatasetRow, Diverged, MirrorSnapshotRow};
+    use proto::site::rows::{DatasetRow, Diverged, MirrorSnapshotRow, Transfer};
 
     use super::*;
 
-    fn offer(number: u64, total_bytes: u64) -> SnapshotOffer {
-        SnapshotOffer {
-            name: SnapshotName { number, ..SnapshotName::default() },
-            total_bytes,
-            ..SnapshotOffer::default()
-        }
-    }
-
-    /// The standby's dataset once it has this offer, and counts `total_bytes` itself.
-    fn holding(offer: &SnapshotOffer, total_bytes: u64, diverged: &[Diverged]) -> Dataset {
-        let view = DatasetView {
-            row: DatasetRow { diverged: diverged.to_vec(), ..DatasetRow::default() },
-            newest: Some(MirrorSnapshotRow { name: offer.name, ..MirrorSnapshotRow::default() }),
-            ..DatasetView::default()
-        };
-        let description = offer.description.clone();
-        Dataset { view, snapshots: Vec::new(), description, total_bytes, keys_hash: 0, clock_ms: 0 }
-    }
-
     #[test]
-    fn dataset_shrinks_by_what_its_offers_lose_whatever_the_standby_counts() {
-        for diverged in [&[][..], &[Diverged::default()]] {
-            for own_bytes in [0, 1000, 5000] {
-                let sizes = ReceivedSizes::default();
-                let received = offer(1, 1000);
-                let dataset = holding(&received, own_bytes, diverged);
-                sizes.note(dataset.view.row.id(), &received);
-                assert_eq!([1200, 1000, 300].map(|bytes| sizes.shrinkage(&dataset, &offer(2, bytes))), [0, 0, 700]);
-            }
+    fn size_before_a_transfer_is_that_of_the_last_offer_or_else_a_count_that_nothing_inflates() {
+        let name = |number| SnapshotName { number, ..SnapshotName::default() };
+        let plain = DatasetRow::default();
+        let diverged = DatasetRow { diverged: vec![Diverged::default()], ..DatasetRow::default() };
+        let half_received = DatasetRow { transfer: Some(Transfer::default()), ..DatasetRow::default() };
+        for (row, without_offer) in [(plain, 5000), (diverged, 0), (half_received, 0)] {
+            let holding = |number: Option<u64>| {
+                let newest =
+                    number.map(|number| MirrorSnapshotRow { name: name(number), ..MirrorSnapshotRow::default() });
+                let view = DatasetView { row: row.clone(), newest, ..DatasetView::default() };
+                let description = Default::default();
+                Dataset { view, snapshots: Vec::new(), description, total_bytes: 5000, keys_hash: 0, clock_ms: 0 }
+            };
+            let sizes = ReceivedSizes::default();
+            let found = || [None, Some(1), Some(2)].map(|number| sizes.bytes_before(&holding(number)));
+            assert_eq!(found(), [0, without_offer, without_offer]);
+            sizes.note(row.id(), &SnapshotOffer { name: name(1), total_bytes: 1000, ..SnapshotOffer::default() });
+            assert_eq!(found(), [0, 1000, without_offer], "another worker has received the second snapshot");
         }
-    }
-
-    #[test]
-    fn worker_that_did_not_receive_the_newest_snapshot_trusts_its_own_count_unless_writes_have_diverged() {
-        let sizes = ReceivedSizes::default();
-        let shrinkage = |diverged| sizes.shrinkage(&holding(&offer(2, 1000), 1000, diverged), &offer(3, 300));
-        let diverged = [Diverged::default()];
-        assert_eq!((shrinkage(&[]), shrinkage(&diverged)), (700, 0));
-        sizes.note(DatasetRow::default().id(), &offer(1, 9000));
-        assert_eq!((shrinkage(&[]), shrinkage(&diverged)), (700, 0));
     }
 }

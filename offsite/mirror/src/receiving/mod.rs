@@ -163,31 +163,25 @@ impl Receiver {
             spare_bytes = meta.spare_bytes().await?;
             self.misfits.require_chance(members[0].id(), clock.now(), total_bytes, spare_bytes)?;
         }
-        let mut allowances = Vec::new();
-        for (dataset, offer) in datasets.iter().zip(&answer.offers) {
-            let is_limited = has_level && !offer.is_final && dataset.view.row.transfer.is_none();
-            allowances.push(if is_limited {
-                self.sizes.allowance(&self.context, dataset, offer).await?
-            } else {
-                Allowance::default()
-            });
-        }
         let begun = datasets.iter().filter_map(|dataset| dataset.view.row.transfer.as_ref());
         let fetched_before: u64 = begun.map(|transfer| transfer.copied_bytes).sum();
-        let transfers =
-            datasets.into_iter().zip(&answer.offers).zip(&allowances).map(async |((dataset, offer), allowance)| {
-                if let Some((0, error)) = &allowance.limit {
-                    return Err(error.clone());
-                }
-                let SnapshotOffer { name, is_final, instant, total_bytes, .. } = *offer;
-                let goal = Goal { name, is_final, instant, asked_ms: asked_ms.unwrap_or(0), taken_ms, total_bytes };
-                let is_known_to_lack = !dataset.view.row.unreadable.is_empty();
-                let takes_without_bytes = has_level && !is_final && (remedy.takes_without_bytes || is_known_to_lack);
-                increments::receive(self, link, dataset, offer, goal, takes_without_bytes, allowance).await
-            });
+        let mut allowance = Allowance { fetched_bytes: fetched_before.into(), limit: None };
+        if has_level && answer.offers.iter().all(|offer| !offer.is_final) {
+            allowance.limit = self.sizes.limit(&self.context, &datasets, total_bytes, fetched_before).await?;
+        }
+        let transfers = datasets.into_iter().zip(&answer.offers).map(async |(dataset, offer)| {
+            if let Some((0, error)) = &allowance.limit {
+                return Err(error.clone());
+            }
+            let SnapshotOffer { name, is_final, instant, total_bytes, .. } = *offer;
+            let goal = Goal { name, is_final, instant, asked_ms: asked_ms.unwrap_or(0), taken_ms, total_bytes };
+            let is_known_to_lack = !dataset.view.row.unreadable.is_empty();
+            let takes_without_bytes = has_level && !is_final && (remedy.takes_without_bytes || is_known_to_lack);
+            increments::receive(self, link, dataset, offer, goal, takes_without_bytes, &allowance).await
+        });
         let rows = match try_join_all(transfers).await {
             Err(error @ SiteError::NoRoom(_)) => {
-                let fetched_bytes = fetched_before + allowances.iter().map(|one| one.fetched_bytes.get()).sum::<u64>();
+                let fetched_bytes = allowance.fetched_bytes.get();
                 let failed = FailedTransfer { total_bytes, fetched_bytes, spare_bytes, error: error.clone() };
                 self.misfits.note(members[0].id(), clock.now(), failed);
                 self.give_room_back(members, fetched_bytes).await?;

@@ -14,7 +14,7 @@ use proto::standing::Standing;
 use proto::trash::TrashedVolumeRow;
 use proto::volume::{VolumeChunkRow, VolumeRow};
 use tree::rows::Result;
-use types::ids::{ChunkId, DatasetId, VolumeId};
+use types::ids::{BucketId, ChunkId, DatasetId, VolumeId};
 use types::volume::account_of;
 
 use crate::apply::sites::datasets;
@@ -22,6 +22,9 @@ use crate::apply::standings::{self, FoundIn};
 use crate::apply::trees;
 use crate::apply::txn::{Row, Txn};
 use crate::store::{FrozenState, StoreFault};
+
+/// What each object or file of a deleted bucket counts beside its bytes. No row keeps the real size of their rows.
+const DELETED_ENTRY_BYTES: u64 = 256;
 
 /// The most names of unmirrored buckets and volumes that are listed.
 const NAMED_MAX: usize = 5;
@@ -93,22 +96,33 @@ pub(super) fn history_use(state: &dyn FrozenState, id: DatasetId) -> Result<Opti
     Ok(Some(HistoryUse { held_bytes: received_bytes(txn, &account)?, account, limit_bytes }))
 }
 
-/// What a standby holds for an account beside the blobs that it has received: the rows in its history, small files, which lie
-/// in rows too, and the history of volumes.
+/// What a standby holds for an account beside the blobs that it has received: the rows in its history and of deleted buckets,
+/// small files, which lie in rows too, and the history of volumes.
 pub(super) fn held_beside_blobs(state: &dyn FrozenState, account: &str) -> Result<u64> {
     let txn = &Txn::new(state);
-    let trashed = txn.table::<TrashRow>(table::TRASH)?.into_iter().map(|row| row.bucket);
+    let trashed = txn.table::<TrashRow>(table::TRASH)?.into_iter().map(|row| (row.bucket, true));
+    let named = txn.table::<BucketRow>(table::BUCKET)?.into_iter().map(|bucket| (bucket, false));
     let mut row_bytes = 0;
     let mut file_bytes: u64 = 0;
-    for bucket in txn.table::<BucketRow>(table::BUCKET)?.into_iter().chain(trashed).filter(|row| row.owner == account) {
+    for (bucket, is_deleted) in named.chain(trashed).filter(|(bucket, _)| bucket.owner == account) {
         if let Some(head) = trees::head(state, bucket.id())?.filter(|head| head.is_read_only) {
             row_bytes += head.history_bytes;
+            if is_deleted {
+                row_bytes += entry_count(txn, bucket.id())? * DELETED_ENTRY_BYTES;
+            }
             file_bytes = file_bytes.saturating_add(trees::share(txn, bucket.id())?.files);
         }
     }
     // No row says which files are small. They have at least the bytes that the blobs do not account for.
     let small_file_bytes = file_bytes.saturating_sub(received_bytes(txn, account)?);
     Ok(small_file_bytes.saturating_add(row_bytes + history_of_volumes(txn, account)?))
+}
+
+/// The versions and delete markers of a flat bucket, or the files and directories of a tree.
+fn entry_count(txn: &Txn<'_>, bucket: BucketId) -> Result<u64> {
+    let usage = txn.get::<UsageRow>(&keys::usage(bucket))?.unwrap_or_default().usage;
+    let of_tree = tree::owner_quota::usage(|key| Ok(txn.get_bytes(&keys::tree_row(bucket, key))?))?;
+    Ok(usage.versions() + usage.delete_markers + (of_tree.files + of_tree.directories).max(0).unsigned_abs())
 }
 
 fn received_bytes(txn: &Txn<'_>, account: &str) -> Result<u64> {
