@@ -256,6 +256,12 @@ def test_the_parts_name_files_and_targets_that_exist(parts):
             assert f"\n{target}:" in makefile, target
 
 
+def test_a_part_whose_tests_run_a_released_program_has_it_built(parts):
+    for part in parts:
+        users = [file for file in part.test_files() if re.search(r"previous_program\(", pathlib.Path(file).read_text())]
+        assert not users or "previous" in part.needs, (part.name, users)
+
+
 def test_each_long_test_of_rust_is_in_the_package_that_the_list_names():
     """In another package, `make test` would skip it and `make test-long` would not build it."""
     members = tomllib.loads((CHECKOUT / "Cargo.toml").read_text())["workspace"]["members"]
