@@ -97,6 +97,7 @@ def test_diverged_writes_do_not_let_a_tenant_pass_its_share_of_the_history(pair,
         wait_for_contents(east, bucket, {"key": body})
     west.s3.put_object(Bucket=bucket, Key="key", Body=LARGE)
     wait_until_stopped(east, bucket)
+    assert "bixi site diverged" in east.datasets()[bucket]["problem"]
     west.s3.put_object(Bucket=bucket, Key="key", Body=SMALL)
     wait_for_contents(east, bucket, {"key": SMALL})
 

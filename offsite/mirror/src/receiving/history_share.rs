@@ -36,7 +36,7 @@ impl ReceivedSizes {
         offered_bytes: u64,
         stored_bytes: u64,
     ) -> Result<Option<(u64, SiteError)>> {
-        let refusal = refusal_beyond_share(context, datasets[0].view.row.id(), stored_bytes).await?;
+        let refusal = refusal_beyond_share(context, datasets, stored_bytes).await?;
         let bytes_before = datasets.iter().map(|dataset| self.bytes_before(dataset)).fold(0, u64::saturating_add);
         Ok(refusal.map(|error| (bytes_before.saturating_sub(offered_bytes), error)))
     }
@@ -56,17 +56,20 @@ impl ReceivedSizes {
 /// The refusal, if the standby holds more for the owner of a dataset than its quota permits. Other accounts go on.
 async fn refusal_beyond_share(
     context: &SiteContext,
-    dataset: DatasetId,
+    datasets: &[Dataset],
     exempt_bytes: u64,
 ) -> Result<Option<SiteError>> {
-    let found = context.meta.ask(questions::History(Named { dataset: dataset.0 })).await?.history_use;
+    let found = context.meta.ask(questions::History(Named { dataset: datasets[0].view.row.id })).await?.history_use;
     let beyond = found.filter(|used| used.held_bytes.saturating_sub(exempt_bytes) > used.limit_bytes);
     Ok(beyond.map(|HistoryUse { account, held_bytes, limit_bytes }| {
+        let has_diverged = datasets.iter().any(|dataset| !dataset.view.row.diverged.is_empty());
+        let hint = ". Its diverged writes keep bytes that never expire; bixi site diverged lists and discards them";
         SiteError::NoRoom(format!(
             "the standby holds {} for the account {account}, whose quota permits {} with history. It goes on when some history has \
-             expired, or after bixi site set --history-factor",
+             expired, or after bixi site set --history-factor{}",
             format_size(held_bytes),
-            format_size(limit_bytes)
+            format_size(limit_bytes),
+            if has_diverged { hint } else { "" }
         ))
     }))
 }

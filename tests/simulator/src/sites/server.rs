@@ -188,6 +188,12 @@ impl Server<'_> {
                 Phase::Faults => draw.below(6),
                 _ => u64::MAX,
             };
+            if pair.shape.has_tenant
+                && pair.phase.get() != Phase::Faults
+                && let Err(error) = Box::pin(tenant::discard_diverged_if_told(self.site)).await
+            {
+                tracing::debug!(%error, "the tenant's diverged writes were not discarded");
+            }
             let orphans = pair.without_primary(self.side);
             pair.is_changing_roles[self.side].set(pair.phase.get() == Phase::Faults);
             let (command, result) = match choice {

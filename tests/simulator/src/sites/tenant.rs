@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use client::object::Objects;
 use mirror::context::SiteContext;
-use mirror::operator::status::SiteState;
+use mirror::operator::diverged;
+use mirror::operator::status::{self, SiteState};
 use proto::bucket::{Quota, SetQuota};
 use proto::lifecycle::{LifecycleAction, LifecycleRule};
 use proto::operations::Body;
@@ -63,6 +64,17 @@ pub fn view_of(site: &SiteState) -> Option<&DatasetView> {
 
 pub fn has_expired(state: &SlotState) -> bool {
     state.iter().take(EXPIRING_SLOTS).all(Option::is_none)
+}
+
+/// Does what the standby's status tells an operator, if it names diverged writes as a reason why the tenant is stopped.
+pub async fn discard_diverged_if_told(context: &SiteContext) -> Fallible<()> {
+    let site = status::state(context).await?;
+    let Some(view) = view_of(&site).filter(|view| view.row.is_receiving()) else { return Ok(()) };
+    let is_told = site.progress_of(view.row.id).is_some_and(|progress| progress.problem.contains("bixi site diverged"));
+    if let Some(oldest) = view.row.diverged.first().filter(|_| is_told) {
+        diverged::discard(context, view, *oldest, false).await?;
+    }
+    Ok(())
 }
 
 /// Checks that a standby holds no more for the tenant than its limit and the transfers that had begun below it. Returns what
