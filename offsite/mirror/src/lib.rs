@@ -13,6 +13,7 @@
 
 mod list_period;
 pub mod operator;
+mod rejoin_lag;
 
 pub mod worker;
 

@@ -11,6 +11,7 @@ use super::outcome::RoleOutcome;
 use super::selection;
 use crate::context::SiteContext;
 use crate::error::{Result, SiteError};
+use crate::rejoin_lag;
 
 pub struct SiteState {
     /// The site's row, or a default row if the cluster has never had a pairing token or a peer.
@@ -46,7 +47,16 @@ pub async fn state(context: &SiteContext) -> Result<SiteState> {
     let reports = context.meta.ask(questions::Reports(AskReports::default())).await?;
     let site = reports.site.unwrap_or_default();
     let datasets = context.meta.datasets().await?;
-    Ok(SiteState { site, workers: reports.workers, datasets, progress: reports.progress, clock_ms: reports.clock_ms })
+    let mut state =
+        SiteState { site, workers: reports.workers, datasets, progress: Vec::new(), clock_ms: reports.clock_ms };
+    let now_ms = context.clock().unix_ms();
+    for mut progress in reports.progress {
+        if let Some((view, lag_ms)) = state.view_of(progress.dataset).zip(progress.lag_ms) {
+            progress.lag_ms = rejoin_lag::corrected(view, lag_ms, state.clock_ms, now_ms);
+        }
+        state.progress.push(progress);
+    }
+    Ok(state)
 }
 
 #[boxed(?Send)]

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use platform::clock::Instant;
 use proto::site::query::{DatasetView, Progress};
-use proto::site::rows::{DatasetKind, DatasetRow, MirrorSnapshotRow, Role, SnapshotName};
+use proto::site::rows::{DatasetKind, MirrorSnapshotRow, Role, SnapshotName};
 use types::ids::DatasetId;
 
 use crate::error::SiteError;
+use crate::rejoin_lag::is_leaving_newest;
 
 /// The pause after a failure doubles up to this.
 const RETRY_MAX: Duration = Duration::from_secs(5);
@@ -227,12 +228,6 @@ impl Tracked {
     }
 }
 
-/// In a rejoin, the newest snapshot may be one that this site took while the peer was primary too. Its age says nothing of a lag.
-fn is_leaving_newest(row: &DatasetRow) -> bool {
-    let rejoin = row.role_change.as_ref().filter(|change| change.role() == Role::Standby);
-    rejoin.is_some_and(|change| (change.keeps_present || change.back_to != 0) && change.back_to != row.newest)
-}
-
 /// Converts an instant to milliseconds on the steady (monotonic) clock. The result is signed, since a snapshot can be
 /// older than that clock's origin.
 fn steady_ms(at: Instant) -> i64 {
@@ -241,11 +236,11 @@ fn steady_ms(at: Instant) -> i64 {
 
 #[cfg(test)]
 mod tests {
-    use proto::site::rows::RoleChange;
+    use proto::site::rows::{DatasetRow, RoleChange};
 
     use super::{
-        DatasetId, DatasetRow, DatasetView, Duration, Instant, MirrorSnapshotRow, Role, SiteError, SnapshotName,
-        Tracked, Tracker, Work,
+        DatasetId, DatasetView, Duration, Instant, MirrorSnapshotRow, Role, SiteError, SnapshotName, Tracked, Tracker,
+        Work,
     };
 
     const HOUR_MS: u64 = 3_600_000;

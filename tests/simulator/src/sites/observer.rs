@@ -111,13 +111,14 @@ impl<'a> Observer<'a> {
                 self.violated(format!("the group has states that it never had together: {data:?} and {log:?}"));
             }
         }
-        self.check_lags(&site, began).await
+        self.check_lags().await
     }
 
-    /// `site` was asked for at `began`, and the copies are read after it.
-    async fn check_lags(&self, site: &SiteState, began: Instant) -> Fallible<()> {
-        let later = status::state(self.site).await?;
-        for (index, view) in views_of(&later).filter(|(_, view)| view.row.is_receiving() && view.row.newest != 0) {
+    /// Each lag is compared with the copy of the same status, because a rejoin takes a copy back.
+    async fn check_lags(&self) -> Fallible<()> {
+        let began = self.pair.run.simulation.now();
+        let site = status::state(self.site).await?;
+        for (index, view) in views_of(&site).filter(|(_, view)| view.row.is_receiving() && view.row.newest != 0) {
             let progress = site.progress_of(view.row.id).filter(|progress| progress.role() == Role::Standby);
             let Some(lag_ms) = progress.and_then(|progress| progress.lag_ms) else { continue };
             let due = Instant(began.0.saturating_sub((Duration::from_millis(lag_ms) + CLOCK_MARGIN).as_nanos() as u64));
